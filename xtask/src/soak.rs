@@ -9,7 +9,10 @@ use anyhow::{Context, Result, bail, ensure};
 use test_support::effort;
 use test_support::host;
 
-use crate::{bench, cargo, containers, labs, mutants, release, root, shell, simulate, target_dir};
+use crate::architecture::{ARM64, NATIVE};
+use crate::{
+    bench, cargo, containers, dist, labs, mutants, release, root, shell, simulate, target_dir,
+};
 
 /// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
 /// for a duration or size.
@@ -29,7 +32,7 @@ const JOBS: [&str; 12] = [
 ];
 /// The names of the load tests of the program `soak`, which puts real nodes under load on a real
 /// disk.
-const LOADS: [&str; 12] = [
+const LOADS: [&str; 13] = [
     "small",
     "large",
     "dumps",
@@ -42,7 +45,10 @@ const LOADS: [&str; 12] = [
     "one-node",
     "three-nodes",
     "mixed",
+    "arm64",
 ];
+/// The script that lets a command start programs for arm64.
+const WITH_ARM64: &str = "tests/examples/soak/with-arm64.sh";
 
 pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     let parts = chosen(parts.iter().map(String::as_str).collect())?;
@@ -58,6 +64,9 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
         if install && parts.contains(&part) {
             containers::install(part)?;
         }
+    }
+    if install && parts.iter().any(|part| name_of(part) == "arm64") {
+        ARM64.install_tools()?;
     }
     let mut summary = String::new();
     let mut failed = Vec::new();
@@ -105,6 +114,7 @@ fn obstacle(part: &str) -> Option<String> {
             Some("needs Schemathesis, which --install gets".to_owned())
         }
         "containers" | "kubernetes" | "image" => containers::obstacle(part),
+        "arm64" => arm64_obstacle(),
         "guard" => shell::missing_program("valgrind"),
         "mutants" => shell::missing_program("git"),
         _ => None,
@@ -114,6 +124,17 @@ fn obstacle(part: &str) -> Option<String> {
 fn ansible_obstacle() -> Option<String> {
     let facilities = ["ansible", "systemd", "ssh", "iptables", "jq", "openssl", "faketime"];
     facilities.into_iter().find_map(host::unmet_need).map(|need| format!("needs {need}"))
+}
+
+fn arm64_obstacle() -> Option<String> {
+    if NATIVE == ARM64 {
+        return Some("needs a machine with another architecture to compare with".to_owned());
+    }
+    if let Err(error) = ARM64.check_tools(true) {
+        return Some(format!("{error}, or with --install"));
+    }
+    let probe = shell::output(&root().join(WITH_ARM64).to_string_lossy(), &["true"]);
+    probe.is_none().then(|| "needs user namespaces, and binfmt_misc of Linux 6.7".to_owned())
 }
 
 fn run_part(part: &str, seed: u64) -> Result<()> {
@@ -136,8 +157,33 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
             let old_programs = release::build()?;
             shell::run(build_soak(seed)?.args(part.split('=')).arg("--release").arg(old_programs))
         }
+        "arm64" => {
+            let programs = unpack_arm64()?;
+            let soak = build_soak(seed)?;
+            let mut script = Command::new(root().join(WITH_ARM64));
+            script.envs(soak.get_envs().filter_map(|(name, value)| Some((name, value?))));
+            script.arg(soak.get_program()).args(part.split('='));
+            shell::run(script.arg("--arm64").arg(programs))
+        }
         _ => shell::run(build_soak(seed)?.args(part.split('='))),
     }
+}
+
+/// Makes and checks the release files for arm64, and returns the directory of the programs from the
+/// tarball.
+fn unpack_arm64() -> Result<PathBuf> {
+    let dir = target_dir().join("soak-arm64");
+    let quick = false;
+    dist::run(ARM64, None, quick, Some(dir.clone()))?;
+    let script = r#"sha256sum --check SHA256SUMS
+        tar --extract --strip-components=1 --file "$0"
+        for deb in *.deb; do test "$(dpkg-deb --field "$deb" Architecture)" = arm64; done
+        ls share/man/man1/kvnode-run.1 share/bash-completion/completions/kvcli
+        ls share/doc/kvraft/LICENSES-GLIBC share/doc/kvraft/LICENSES-RUST*
+        if aarch64-linux-gnu-readelf --sections bin/* | grep debug_info; then exit 1; fi"#;
+    let mut sh = Command::new("sh");
+    shell::run(sh.args(["-ec", script, &dist::tarball_name(ARM64)]).current_dir(&dir))?;
+    Ok(dir.join("bin"))
 }
 
 /// Returns the path at which `tests/judges/install.sh` puts Schemathesis.

@@ -28,6 +28,9 @@ struct Args {
     /// The directory with kvnode and kvcli of the release to upgrade from
     #[arg(long, required_if_eq_any(["upgrade", "mixed", "ansible-upgrade"].map(|it| ("part", it))))]
     release: Option<PathBuf>,
+    /// The directory with the programs for arm64
+    #[arg(long, required_if_eq("part", "arm64"))]
+    arm64: Option<PathBuf>,
 }
 
 #[derive(Clone, ValueEnum)]
@@ -47,6 +50,7 @@ enum Part {
     Mixed,
     Ansible,
     AnsibleUpgrade,
+    Arm64,
 }
 
 fn main() -> ExitCode {
@@ -56,7 +60,7 @@ fn main() -> ExitCode {
         say(panic);
         std::process::abort();
     }));
-    let Args { part, length, release } = match Args::try_parse() {
+    let Args { part, length, release, arm64 } = match Args::try_parse() {
         Ok(args) => args,
         Err(error) => {
             eprint!("{error}");
@@ -85,6 +89,7 @@ fn main() -> ExitCode {
         Part::Mixed => upgrade::mixed::run(&release.expect("clap requires it"), seconds(600)),
         Part::Ansible => ansible::life(),
         Part::AnsibleUpgrade => ansible::upgrade(&release.expect("clap requires it")),
+        Part::Arm64 => upgrade::arm64::run(&arm64.expect("clap requires it"), seconds(120)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

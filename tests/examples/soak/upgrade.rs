@@ -1,6 +1,7 @@
 //! A rolling upgrade from a release to this version, a rollback, and the upgrade again, as in
 //! docs/operate/upgrade.md. Clients of both versions work all the time, and must see no error.
 
+pub(crate) mod arm64; // two architectures instead of two versions
 pub(crate) mod mixed; // two versions with a full key history
 mod version; // the programs of one version
 mod workload; // the clients, and what they check
@@ -141,8 +142,8 @@ impl<'a> Upgrade<'a> {
             };
             if log.lines().any(is_install) { Ok(()) } else { Err(log) }
         });
-        let sender = &self.versions[leader].number;
-        let receiver = &self.versions[follower].number;
+        let sender = &self.versions[leader].name;
+        let receiver = &self.versions[follower].name;
         assert_ne!(sender, receiver);
         println!("  {sender} has led, and has sent a snapshot to {receiver}");
     }

@@ -53,14 +53,14 @@ pub(crate) fn run(release_dir: &Path, seconds: u64) -> bool {
     2 * full_count > round
 }
 
-fn restart(cluster: &mut Cluster, node: usize, version: &Version) {
+pub(super) fn restart(cluster: &mut Cluster, node: usize, version: &Version) {
     assert!(cluster.terminate(node).success());
     cluster.nodes[node].kvnode = version.kvnode();
     cluster.start_node(node);
     cluster.wait_healthy();
 }
 
-fn write_for_a_round(clerk: &Clerk, random: &mut fastrand::Rng) {
+pub(super) fn write_for_a_round(clerk: &Clerk, random: &mut fastrand::Rng) {
     let began = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..WRITERS {

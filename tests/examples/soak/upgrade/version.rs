@@ -11,6 +11,8 @@ pub(super) struct Version {
     dir: PathBuf,
     /// The version number, for example `0.3.0`.
     pub(super) number: String,
+    /// What tells these programs from the others in a test. By default it is the number.
+    pub(super) name: String,
 }
 
 impl Version {
@@ -20,7 +22,11 @@ impl Version {
         kvcli.arg("--version");
         let line = printed(CommandOutput::run(kvcli, b""));
         let number = line.split(' ').nth(1).expect("kvcli VERSION").to_owned();
-        Version { dir, number }
+        Version { dir, name: number.clone(), number }
+    }
+
+    pub(super) fn named(self, name: &str) -> Version {
+        Version { name: name.to_owned(), ..self }
     }
 
     pub(super) fn kvnode(&self) -> PathBuf {
@@ -36,6 +42,8 @@ pub(super) struct Kvcli {
     /// The working directory, which has a file `USER.token` for each user.
     dir: PathBuf,
     user: Option<String>,
+    /// The certificate of the nodes' CA, if they use TLS.
+    ca: Option<PathBuf>,
 }
 
 impl Kvcli {
@@ -45,7 +53,12 @@ impl Kvcli {
             endpoints: cluster.endpoints(),
             dir: cluster.path().to_owned(),
             user: Some(user.to_owned()),
+            ca: None,
         }
+    }
+
+    pub(super) fn trusting(self, ca: &Path) -> Kvcli {
+        Kvcli { ca: Some(ca.to_owned()), ..self }
     }
 
     pub(super) fn as_user(&self, user: &str) -> Kvcli {
@@ -71,6 +84,9 @@ impl Kvcli {
         let mut command = programs::command(&self.program);
         command.args(args.split(' ')).current_dir(&self.dir).env("KVCLI", &self.program);
         command.env("KVCLI_ENDPOINTS", &self.endpoints).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
+        if let Some(ca) = &self.ca {
+            command.env("KVCLI_TLS_CA", ca);
+        }
         if let Some(user) = &self.user {
             command.env("KVCLI_TOKEN_FILE", format!("{user}.token"));
         }
