@@ -48,6 +48,9 @@ pub const CACHE_KEPT_LEN: usize = 4 << 20;
 pub const BLOCK_LEN: usize = 4 << 10;
 /// Memory for direct writes that is kept after a long batch, in bytes.
 pub const DIRECT_KEPT_LEN: usize = 2 * HUGE_PAGE_LEN;
+/// The length of the longest ordinary page of memory, in bytes. x86-64 has pages of 4 KiB, but a
+/// kernel for arm64 may have 16 or 64 KiB.
+pub const PAGE_LEN_MAX: u64 = 64 << 10;
 /// The length of a huge page, in bytes, on machines whose ordinary pages have 4 KiB.
 pub const HUGE_PAGE_LEN: usize = 2 << 20;
 /// The maximum number of process starts that a data directory remembers: as many as a `Hello` to a

@@ -4,6 +4,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
@@ -11,7 +12,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 
 use crate::disk::write_buffer::WriteBuffer;
-use crate::limits::{BLOCK_LEN, READ_LEN_MAX};
+use crate::limits::{BLOCK_LEN, PAGE_LEN_MAX, READ_LEN_MAX};
 
 /// Turns writes at the end of a log into writes of whole blocks from aligned memory.
 #[derive(Debug, Default)]
@@ -79,10 +80,11 @@ impl DirectReader {
             !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))
         }) else {
             // Without direct reads, the next best is to drop the cached pages.
+            let pages = whole_pages(start..start + len as u64);
             let _ = posix_fadvise(
                 file,
-                start.cast_signed(),
-                (len as u64).cast_signed(),
+                pages.start.cast_signed(),
+                (pages.end - pages.start).cast_signed(),
                 PosixFadviseAdvice::POSIX_FADV_DONTNEED,
             );
             let wanted = buf.len().min(len - skipped);
@@ -94,6 +96,12 @@ impl DirectReader {
     }
 }
 
+/// Extends a range of a file to whole pages of any size. The kernel does not drop a page from its
+/// cache if it is asked to drop only a part of it.
+fn whole_pages(range: Range<u64>) -> Range<u64> {
+    range.start - range.start % PAGE_LEN_MAX..range.end.next_multiple_of(PAGE_LEN_MAX)
+}
+
 /// Opens a file again for direct I/O, through its descriptor, since its path may name another file
 /// by now.
 fn reopen(file: &File, options: &mut OpenOptions) -> Option<File> {
@@ -103,6 +111,13 @@ fn reopen(file: &File, options: &mut OpenOptions) -> Option<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_block_is_dropped_from_the_cache_with_its_whole_page_of_up_to_64_kib() {
+        assert_eq!(whole_pages(68 << 10..72 << 10), 64 << 10..128 << 10);
+        assert_eq!(whole_pages(60 << 10..68 << 10), 0..128 << 10);
+        assert_eq!(whole_pages(0..64 << 10), 0..64 << 10);
+    }
 
     #[test]
     fn a_direct_write_keeps_the_bytes_before_it_and_the_blocks_after_it() {
