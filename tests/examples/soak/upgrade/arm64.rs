@@ -12,6 +12,9 @@ use super::version::{Kvcli, Version};
 use super::workload::Workload;
 use super::{HISTORY_BYTES, NODES, Upgrade, found, mixed};
 
+/// The length of the values that fill the key history at first.
+const FILLER_LEN: usize = 128 << 10;
+
 /// Runs the demo and the simulator of the programs in `arm64_dir`, and then a cluster of both
 /// architectures, which ends with `seconds` of random writes. Panics on a failure.
 pub(crate) fn run(arm64_dir: &Path, seconds: u64) -> bool {
@@ -45,10 +48,16 @@ fn compare_simulations(native_dir: &Path, arm64_dir: &Path) {
 /// and follows, and sends and receives a snapshot.
 fn run_cluster(native: &Version, arm64: &Version, seconds: u64) {
     let mut cluster = found(native);
+    // Emulated clients are slow, so they get a short log to fill, and a history that is full.
+    cluster.run_args = ["--max-log-bytes", "512KiB"].map(String::from).into();
     let ca = turn_on_tls(&mut cluster);
     let native_admin = Kvcli::new(native, &cluster, "root").trusting(&ca);
     let arm64_admin = Kvcli::new(arm64, &cluster, "root").trusting(&ca);
     native_admin.run(&format!("cluster history {HISTORY_BYTES}"));
+    for _ in 0..HISTORY_BYTES / FILLER_LEN as u64 {
+        let put = native_admin.command("put app/filler/0 -");
+        CommandOutput::run(put, &[0; FILLER_LEN]).expect_code(0);
+    }
     let mut test = Upgrade {
         cluster,
         versions: [native; NODES],
