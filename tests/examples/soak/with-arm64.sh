@@ -8,6 +8,6 @@ exec unshare --map-root-user --mount sh -ec '
     rules=/proc/sys/fs/binfmt_misc
     qemu=$(command -v qemu-aarch64)
     mount -t binfmt_misc binfmt_misc $rules
-    # The bytes from offset 18 of an ELF file name its architecture.
-    printf %s ":arm64:M:18:\xb7\x00::$qemu:" > $rules/register
+    # The bytes from offset 18 of an ELF file name its architecture. P preserves argv[0].
+    printf %s ":arm64:M:18:\xb7\x00::$qemu:P" > $rules/register
     exec "$@"' sh "$@"
