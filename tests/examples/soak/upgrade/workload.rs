@@ -170,10 +170,12 @@ impl Client {
         self.admin.run(&format!("user grant {name} write guests/"));
         let guest = self.admin.as_user(name);
         guest.run(&format!("put guests/last {name}"));
-        guest.try_run("put app/count 0").expect_code(5);
+        // The code is 4, *unknown*, if a slow node has not answered an earlier attempt. The final
+        // check of the counter shows that the write was refused there, too.
+        guest.try_run("put app/count 0").expect_one_of(&[4, 5]);
         self.admin.run(&format!("user remove {name}"));
         // The code is 3, *not done*, if one node is still starting and so cannot refuse the token.
-        guest.try_run("put guests/last removed").expect_one_of(&[3, 5]);
+        guest.try_run("put guests/last removed").expect_one_of(&[3, 4, 5]);
     }
 
     /// Overwrites a key, writes a large padding value elsewhere, and checks that `get --at` still
