@@ -176,6 +176,7 @@ impl Client {
         self.admin.run(&format!("user remove {name}"));
         // The code is 3, *not done*, if one node is still starting and so cannot refuse the token.
         guest.try_run("put guests/last removed").expect_one_of(&[3, 4, 5]);
+        assert_ne!(self.admin.run("get guests/last"), "removed");
     }
 
     /// Overwrites a key, writes a large padding value elsewhere, and checks that `get --at` still
