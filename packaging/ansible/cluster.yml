@@ -9,7 +9,7 @@
   tasks:
     - name: Look for the group of nodes
       ansible.builtin.assert:
-        that: groups.get(kvraft_group | default('kvraft'))
+        that: groups.get(kvraft_group | default('kvraft'), []) | length > 0
         fail_msg: >-
           The inventory has no hosts in the group {{ kvraft_group | default('kvraft') }}.
           Check the file after -i, and the name of the group in it.

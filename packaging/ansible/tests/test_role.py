@@ -2,7 +2,6 @@
 
 import copy
 import datetime
-import hashlib
 import importlib.util
 import os
 import pathlib
@@ -52,7 +51,7 @@ class Plan(unittest.TestCase):
             package = dict(path="/p.deb", format="deb", architecture="x86_64", files={"kvnode": "1"})
             self.wanted[host] = dict(
                 name=host, address=host, listen="", client_port=7117, peer_port=7217, settings={},
-                certificate_hosts=[], package=package, variables=["kvraft_package"],
+                host_settings={}, certificate_hosts=[], package=package, variables=[],
             )
             self.certs["issued"][f"node-{host}"] = issued([host])
             self.found[host] = dict(
@@ -65,8 +64,7 @@ class Plan(unittest.TestCase):
             )
         for host, facts in self.found.items():
             text = plan.node_settings(host, self.wanted, self.found)
-            checksum = hashlib.sha256(text.encode()).hexdigest()
-            facts["settings"] = dict(checksum=checksum, first_line=plan.HEADER, names=[])
+            facts["settings"] = installed_settings(text)
 
     def make_plan(self, may_found=False):
         plan.check_inventory(self.wanted)
@@ -181,12 +179,29 @@ class Plan(unittest.TestCase):
             (dict(identity=dict(cluster_id="b2")), "db1 and db2 to a1; db3 to b2"),
             (dict(certificate=None), "runs without a certificate"),
             (dict(certificate=dict(issuer="CN=theirs")), "from another CA"),
-            (dict(settings=dict(first_line="", names=["name", "log"])), "by hand, and sets log."),
+            (dict(settings=installed_settings('log = "debug"')), "by hand, and sets log."),
         ):
             with self.subTest(words):
                 self.setUp()
                 self.found["db3"].update(facts)
                 self.expect_problem(words)
+
+    def test_a_setting_is_removed_only_if_the_role_has_written_it(self):
+        text = plan.node_settings("db2", self.wanted, self.found)
+        self.found["db2"]["settings"] = installed_settings(text + 'log = "debug"\n')
+        self.expect_problem("db2.toml was edited by hand, and sets log.")
+
+        self.wanted["db2"]["settings"] = {"log": "debug"}
+        text = self.make_plan()["nodes"]["db2"]["settings"]
+        self.found["db2"]["settings"] = installed_settings(text)
+        self.wanted["db2"]["settings"] = {}
+        self.assertEqual(self.make_plan()["turns"], ["db2"])
+
+    def test_the_settings_of_a_host_are_merged_into_those_of_the_group(self):
+        self.wanted["db3"]["settings"] = {"max-data-bytes": "1GiB", "avoid-leading": False}
+        self.wanted["db3"]["host_settings"] = {"avoid-leading": True}
+        text = self.make_plan()["nodes"]["db3"]["settings"]
+        self.assertIn('avoid-leading = true\nmax-data-bytes = "1GiB"\n', text)
 
     def test_a_member_that_the_inventory_lacks_stops_the_run(self):
         del self.wanted["db3"], self.found["db3"]
@@ -240,6 +255,14 @@ class Plan(unittest.TestCase):
         page = (ROLE / "../../../../docs/operate/ansible.md").read_text()
         for variable in defaults:
             self.assertRegex(page, rf"\n\| [^|]*`{variable}`")
+
+
+def installed_settings(text):
+    """Returns what the step `inspect` reports for a settings file with this text."""
+    first_line, _, rest = text.partition("\n")
+    names = [line.partition(" = ")[0] for line in text.splitlines() if " = " in line]
+    return dict(checksum=plan.checksum_of(text), first_line=first_line,
+                rest_checksum=plan.checksum_of(rest), names=names)
 
 
 def issued(hosts):

@@ -84,6 +84,11 @@ fn mistype_the_inventory(site: &mut Site) {
 
 fn change_and_upgrade(site: &mut Site) {
     site.expect_rolling_restart(|| site.under_writes("", || site.follow("Change a setting")));
+    site.follow("Settings for one host");
+    assert!(
+        site.hosts[2].run("cat /etc/kvnode/db3.toml").ends_with("true\nmax-data-bytes = \"1GiB\"")
+    );
+    site.run("sed -i 's/db3: .*/db3:/' inventory.yml");
     repack(site, "kvraft_next.deb", "echo >> usr/bin/kvnode", "0.4.0+next");
     site.expect_rolling_restart(|| site.under_writes("", || site.follow("Upgrade")));
     for host in &site.hosts {
@@ -135,7 +140,7 @@ fn cut_a_node_off(site: &mut Site) {
     };
     site.hosts[2].run(&rules("-A"));
     // Only the healthy nodes get a change, so the run has no reason to begin with db3.
-    site.run("sed 's/db[12]:/& {kvraft_settings: {log: debug}}/' inventory.yml > two.yml");
+    site.run("sed 's/db[12]:/& {kvraft_host_settings: {log: debug}}/' inventory.yml > two.yml");
     let playbook = PLAYBOOK.replace("inventory.yml", "two.yml");
     site.expect_failure(&format!("{playbook} {IMPATIENT}"), &["the majority needs it", "db3"]);
     assert_eq!(site.pids(), before);
@@ -254,7 +259,7 @@ pub(crate) fn upgrade(old_programs: &Path) -> bool {
     let take_over = "Take over a cluster that was set up by hand";
 
     site.hosts[1].run("echo 'log = \"debug\"' >> /etc/kvnode/n2.toml");
-    site.expect_failure(&Site::commands(take_over).concat(), &["written by hand, and sets log"]);
+    site.expect_failure(&Site::commands(take_over).concat(), &["edited by hand, and sets log"]);
     site.hosts[1].run("sed -i /^log/d /etc/kvnode/n2.toml");
 
     let roll_back = format!("{PLAYBOOK} -e kvraft_package=kvraft_old.deb");

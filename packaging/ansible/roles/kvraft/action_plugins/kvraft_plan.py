@@ -17,13 +17,15 @@ import time
 
 from ansible.plugins.action import ActionBase
 
-# The first line of a node's settings. A file without it was written by hand.
-HEADER = "# Written by Ansible. Change kvraft_settings in the inventory instead of this file."
+# The beginning of the first line of a node's settings. The checksum of the other lines follows, and
+# tells whether somebody has edited them.
+HEADER = "# Written by Ansible, so change kvraft_settings in the inventory instead. Checksum: "
 
 VARIABLES = [
     "kvraft_address", "kvraft_certificate_hosts", "kvraft_certs_dir", "kvraft_client_port",
-    "kvraft_found", "kvraft_group", "kvraft_listen", "kvraft_name", "kvraft_package",
-    "kvraft_peer_port", "kvraft_renew_days", "kvraft_settings", "kvraft_timeout_seconds",
+    "kvraft_found", "kvraft_group", "kvraft_host_settings", "kvraft_listen", "kvraft_name",
+    "kvraft_package", "kvraft_peer_port", "kvraft_renew_days", "kvraft_settings",
+    "kvraft_timeout_seconds",
 ]
 
 # The settings of a node that follow from the role's variables.
@@ -57,8 +59,9 @@ def check_inventory(wanted):
 
 def host_mistakes(host, want):
     for variable in sorted(set(want["variables"]) - set(VARIABLES)):
-        similar = difflib.get_close_matches(variable, VARIABLES, n=1, cutoff=0)
-        yield f"The role has no variable {variable}. Did you mean {similar[0]}?"
+        similar = difflib.get_close_matches(variable, VARIABLES, n=1, cutoff=0.8)
+        hint = f"Did you mean {similar[0]}?" if similar else "See docs/operate/ansible.md."
+        yield f"The role has no variable {variable}. {hint}"
     if "error" in want["package"]:
         yield want["package"]["error"]
     name = str(want["name"])
@@ -77,12 +80,13 @@ def host_mistakes(host, want):
     for port in ("client_port", "peer_port"):
         if not str(want[port]).isdecimal() or not 1024 <= int(want[port]) <= 65535:
             yield f"{host}: kvraft_{port} must be a number from 1024 to 65535, not {want[port]!r}."
-    if not isinstance(want["settings"], dict):
-        yield f"{host}: kvraft_settings must be a mapping, such as {{max-data-bytes: 1GiB}}."
-        return
-    for key in want["settings"]:
-        if key in OWN_SETTINGS:
-            yield f"{host}: remove {key} from kvraft_settings, because the role sets it."
+    for field in ("settings", "host_settings"):
+        if not isinstance(want[field], dict):
+            yield f"{host}: kvraft_{field} must be a mapping, such as {{max-data-bytes: 1GiB}}."
+            continue
+        for key in want[field]:
+            if key in OWN_SETTINGS:
+                yield f"{host}: remove {key} from kvraft_{field}, because the role sets it."
 
 
 def duplicates(wanted):
@@ -123,7 +127,7 @@ def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
         needs_admin=is_founding or certs["is_admin_pending"],
         certs_dir=certs["path"],
         certs_commands=commands,
-        client_settings=client_settings(wanted),
+        client_settings=client_settings(wanted, certs),
     )
     changes = describe_changes(plan)
     return dict(plan, has_changes=bool(changes), summary=changes or ["Nothing needs to change."])
@@ -203,12 +207,12 @@ def missing_members(wanted, found):
 def settings_that_would_be_lost(wanted, found):
     for host, facts in found.items():
         settings = facts["settings"]
-        if settings is None or settings["first_line"] == HEADER:
+        if settings is None or settings["first_line"] == HEADER + settings["rest_checksum"]:
             continue
-        kept = OWN_SETTINGS + list(wanted[host]["settings"])
+        kept = OWN_SETTINGS + list(further_settings(wanted[host]))
         lost = [name for name in settings["names"] if name not in kept]
         if lost:
-            yield (f"{host}: /etc/kvnode/{wanted[host]['name']}.toml was written by hand, and sets "
+            yield (f"{host}: /etc/kvnode/{wanted[host]['name']}.toml was edited by hand, and sets "
                    f"{listing(lost)}. Copy that to kvraft_settings, or delete it from the file.")
 
 
@@ -290,7 +294,7 @@ def plan_node(host, wanted, found, certs, commands, now_seconds):
     changes = []
     if not has_package(want["package"], facts):
         changes.append("package")
-    if (facts["settings"] or {}).get("checksum") != hashlib.sha256(settings.encode()).hexdigest():
+    if (facts["settings"] or {}).get("checksum") != checksum_of(settings):
         changes.append("settings")
     if is_reissued or not has_certificate(certs["issued"][f"node-{want['name']}"], installed):
         changes.append("certificate")
@@ -343,11 +347,20 @@ def node_settings(host, wanted, found):
         "advertise-client": address(want, "client_port"),
         "advertise-peer": address(want, "peer_port"),
         "tls": f"/etc/kvnode/{want['name']}.pem",
-        **dict(sorted(want["settings"].items())),
+        **dict(sorted(further_settings(want).items())),
     }
     # The JSON of a string, a number, a boolean or a list of them is also valid TOML.
     lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
-    return "\n".join([HEADER, *lines, ""])
+    rest = "".join(line + "\n" for line in lines)
+    return f"{HEADER}{checksum_of(rest)}\n{rest}"
+
+
+def further_settings(want):
+    return {**want["settings"], **want["host_settings"]}
+
+
+def checksum_of(text):
+    return hashlib.sha256(text.encode()).hexdigest()
 
 
 def listen_host(want, found):
@@ -363,10 +376,11 @@ def listen_host(want, found):
     return "::" if has_ipv6 else "0.0.0.0"
 
 
-def client_settings(wanted):
+def client_settings(wanted, certs):
     """Returns the content of the admin's settings file for kvcli."""
     endpoints = [address(want, "client_port") for want in wanted.values()]
-    return f'# Written by Ansible.\nendpoints = {json.dumps(endpoints)}\ntls = "client-admin.pem"\n'
+    tls = json.dumps(certs["path"] + "/client-admin.pem", ensure_ascii=False)
+    return f"# Written by Ansible.\nendpoints = {json.dumps(endpoints)}\ntls = {tls}\n"
 
 
 def describe_changes(plan):

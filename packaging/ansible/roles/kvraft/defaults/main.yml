@@ -9,6 +9,9 @@ kvraft_found: false
 # Further settings of the node, with the keys of kvnode.toml.
 kvraft_settings: {}
 
+# The settings in which one host differs. They are merged into kvraft_settings.
+kvraft_host_settings: {}
+
 # The name of the member.
 kvraft_name: "{{ inventory_hostname }}"
 

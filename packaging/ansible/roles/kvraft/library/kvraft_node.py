@@ -326,7 +326,8 @@ class Node:
         if any(other["name"] == self.name for other in members_of(status)):
             command = f"kvcli member replace {self.name} {member}"
             return [says, unmounted, f"If its data is lost, run as admin: {command}", again]
-        return [says, f"To make it a new member, run as admin: kvcli member add {member}", again]
+        add = f"To make it a new voter, run as admin: kvcli member add {member}"
+        return [says, add, "For a read replica or a standby, append --learner.", again]
 
     def _diagnosis(self):
         """Returns the lines that explain why the node is unwell, and what to do."""
@@ -406,9 +407,11 @@ class Node:
     def _describe_settings(self):
         if not os.path.exists(self.settings):
             return None
+        first_line, _, rest = read(self.settings).partition("\n")
         return dict(
             checksum=checksum(self.settings),
-            first_line=read(self.settings).partition("\n")[0],
+            first_line=first_line,
+            rest_checksum=hashlib.sha256(rest.encode()).hexdigest(),
             names=sorted(self._read_settings()),
         )
 

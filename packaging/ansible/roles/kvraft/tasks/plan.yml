@@ -8,6 +8,7 @@
       client_port: "{{ kvraft_client_port }}"
       peer_port: "{{ kvraft_peer_port }}"
       settings: "{{ kvraft_settings }}"
+      host_settings: "{{ kvraft_host_settings }}"
       certificate_hosts: "{{ kvraft_certificate_hosts }}"
       package: "{{ kvraft_package | kvraft_read_package(inventory_dir) }}"
       variables: "{{ query('ansible.builtin.varnames', '^kvraft_') }}"
