@@ -9,6 +9,7 @@ import subprocess
 import tarfile
 import tempfile
 import unittest
+from unittest import mock
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -43,15 +44,17 @@ class Plan(unittest.TestCase):
             is_founded=True, is_admin_pending=False, issued={"client-admin": issued([])},
         )
         members = [
-            dict(name=host, peer_addr=f"{host}:7217", reason=None,
+            dict(name=host, peer_addr=f"{host}:7217", reason=None, voter=True,
                  role="leader" if host == "db1" else "follower")
             for host in HOSTS
         ]
         for host, ip in HOSTS.items():
-            package = dict(path="/p.deb", format="deb", architecture="x86_64", files={"kvnode": "1"})
+            package = dict(path="/p.deb", format="deb", architecture="x86_64")
+            package["files"] = {"kvnode": "1"}
             self.wanted[host] = dict(
                 name=host, address=host, listen="", client_port=7117, peer_port=7217, settings={},
                 host_settings={}, certificate_hosts=[], package=package, variables=[],
+                renew_days=60, timeout_seconds=300,
             )
             self.certs["issued"][f"node-{host}"] = issued([host])
             self.found[host] = dict(
@@ -60,7 +63,7 @@ class Plan(unittest.TestCase):
                 dpkg_status="installed", has_user=True, is_enabled=True, is_running=True,
                 is_serving=True, is_restart_pending=False, has_data=True, other_nodes=[],
                 identity=dict(cluster_id="a1", name=host), members=copy.deepcopy(members),
-                certificate=dict(issued([host]), has_right_mode=True),
+                certificate=dict(issued([host]), has_right_mode=True), settings=None,
             )
         for host, facts in self.found.items():
             text = plan.node_settings(host, self.wanted, self.found)
@@ -68,7 +71,7 @@ class Plan(unittest.TestCase):
 
     def make_plan(self, may_found=False):
         plan.check_inventory(self.wanted)
-        return plan.make_plan(self.wanted, self.found, self.certs, may_found, 60, NOW)
+        return plan.make_plan(self.wanted, self.found, self.certs, may_found, NOW)
 
     def expect_problem(self, words, may_found=False):
         with self.assertRaises(plan.Problems) as caught:
@@ -125,6 +128,32 @@ class Plan(unittest.TestCase):
         self.assertEqual(self.make_plan()["turns"], ["db2", "db3", "db1"])
         self.found["db3"]["members"][2]["reason"] = "knows no leader"
         self.assertEqual(self.make_plan()["turns"], ["db3", "db2", "db1"])
+        self.found["db1"]["is_restart_pending"] = True
+        self.assertEqual(self.make_plan()["turns"], ["db3", "db1", "db2"])
+
+    def test_two_voters_need_no_restart_after_a_removal_and_get_none(self):
+        del self.wanted["db3"], self.found["db3"]
+        for facts in self.found.values():
+            facts["members"].pop()
+        self.assertEqual(self.make_plan()["turns"], [])
+        self.wanted["db1"]["settings"] = {"log": "debug"}
+        self.expect_problem("Add a third voter")
+
+    def test_no_removal_is_advised_without_a_majority(self):
+        for host in ("db2", "db3"):
+            self.found[host] = dict(unreachable=True, msg="No route to host")
+        self.expect_problem("A majority is lost")
+
+    def test_the_addresses_of_a_node_that_was_set_up_by_hand_are_kept(self):
+        for text, lost in (
+            ('listen-client = "db2:7000"', "db2:7000"),
+            ('cluster = "db1=db1:7217,db2=10.0.0.2:7217"', "10.0.0.2:7217"),
+        ):
+            self.found["db2"]["settings"] = installed_settings(text)
+            self.expect_problem(f"has the address {lost}.")
+        text = 'listen-client = "db2:7117"\ncluster = "db1=db1:7000,db2=db2:7217"'
+        self.found["db2"]["settings"] = installed_settings(text)
+        self.assertEqual(self.make_plan()["turns"], ["db2"])
 
     def test_each_kind_of_difference_restarts_only_its_own_node(self):
         for change in (
@@ -161,6 +190,8 @@ class Plan(unittest.TestCase):
             (dict(listen="db3"), "must be an IP address"),
             (dict(listen="10.0.0.2"), "db3 does not have the address 10.0.0.2"),
             (dict(peer_port="72l7"), "kvraft_peer_port must be a number"),
+            (dict(renew_days=365), "kvraft_renew_days must be a number from 0 to 300"),
+            (dict(timeout_seconds="5m"), "kvraft_timeout_seconds must be a number"),
             (dict(settings=["log"]), "must be a mapping"),
             (dict(settings={"tls": "x"}), "remove tls from kvraft_settings"),
         ):
@@ -260,9 +291,9 @@ class Plan(unittest.TestCase):
 def installed_settings(text):
     """Returns what the step `inspect` reports for a settings file with this text."""
     first_line, _, rest = text.partition("\n")
-    names = [line.partition(" = ")[0] for line in text.splitlines() if " = " in line]
-    return dict(checksum=plan.checksum_of(text), first_line=first_line,
-                rest_checksum=plan.checksum_of(rest), names=names)
+    values = dict(line.replace('"', "").split(" = ") for line in text.splitlines() if " = " in line)
+    return dict(checksum=plan.checksum_of(text), first_line=first_line, names=list(values),
+                rest_checksum=plan.checksum_of(rest), addresses=values)
 
 
 def issued(hosts):
@@ -293,8 +324,17 @@ class Stopping(unittest.TestCase):
         self.assertIsNone(self.obstacle("vVVVv"))
 
     def test_no_node_stops_while_the_state_of_the_cluster_is_in_doubt(self):
-        for verdict in ("partial", "no-quorum", "forming", "two-clusters", "unreachable", "unknown"):
+        for verdict in ("partial", "no-quorum", "forming", "two-clusters", "unknown"):
             self.assertIn(verdict, self.obstacle("VVV", verdict) or "")
+
+    def test_a_node_that_has_started_since_the_plan_is_not_restarted_out_of_turn(self):
+        started = node.Node(mock.Mock(params=dict(name="n1")))
+        started._check = mock.Mock()
+        started._is_serving = lambda: True
+        started._property = lambda name: "active"
+        with self.assertRaisesRegex(node.Trouble, "has started meanwhile"):
+            started.start()
+        started.module.run_command.assert_not_called()
 
 
 class Files(unittest.TestCase):

@@ -117,6 +117,15 @@ fn set_a_bad_setting(site: &mut Site) {
         site.run(PLAYBOOK);
     });
     assert_eq!(restart_count(site, &before), 1);
+
+    // With this limit, a node starts and follows its leader, but could accept no write.
+    site.run("for n in 1 2 3; do head -c 1M /dev/zero | kvcli put large/$n -; done");
+    let before = site.pids();
+    let too_small =
+        format!("{PLAYBOOK} {IMPATIENT} -e '{{kvraft_settings: {{max-data-bytes: 1MiB}}}}'");
+    site.expect_failure(&too_small, &["degraded", "No further node was touched"]);
+    site.run(&format!("{PLAYBOOK}; kvcli delete --prefix large/"));
+    assert_eq!(restart_count(site, &before), 1);
 }
 
 fn take_a_host_down(site: &mut Site) {
@@ -144,7 +153,27 @@ fn cut_a_node_off(site: &mut Site) {
     let playbook = PLAYBOOK.replace("inventory.yml", "two.yml");
     site.expect_failure(&format!("{playbook} {IMPATIENT}"), &["the majority needs it", "db3"]);
     assert_eq!(site.pids(), before);
+
+    // If a run is interrupted while it waits, it must not restart the node later.
+    site.run(&format!("setsid {playbook} > /dev/null 2>&1 & echo $! > run.pid"));
+    let is_waiting = || {
+        let steps = "pgrep -f '^/usr/bin/kvcli .*pem.new' || true";
+        site.hosts.iter().any(|host| !host.run(steps).is_empty())
+    };
+    wait_until("the run waits for db3", 3 * WAIT_MAX, is_waiting);
+    site.run("kill -9 -- -$(cat run.pid)");
+    wait_until("its step has ended", WAIT_MAX, || {
+        site.hosts.iter().all(|host| host.run("find /etc/kvnode -name '*.new'").is_empty())
+    });
     site.hosts[2].run(&rules("-D"));
+    site.run("kvcli wait --all");
+    assert_eq!(site.pids(), before);
+
+    // The cluster works, but clients cannot reach db3.
+    let rule = "INPUT -i eth0 -p tcp --dport 7117 -j REJECT";
+    site.hosts[2].run(&format!("iptables -A {rule}"));
+    site.expect_failure(&format!("{PLAYBOOK} {IMPATIENT}"), &["degraded", "db3"]);
+    site.hosts[2].run(&format!("iptables -D {rule}"));
     site.expect_no_change("");
 }
 

@@ -34,6 +34,15 @@ OWN_SETTINGS = [
     "advertise-peer", "tls", "tls-cert", "tls-key", "tls-ca",
 ]
 
+# The limits of the numeric variables. The service may not use a privileged port, and a certificate
+# that is valid for a year must not be due for renewal as soon as it is issued.
+RANGES = dict(
+    client_port=(1024, 65535),
+    peer_port=(1024, 65535),
+    renew_days=(0, 300),
+    timeout_seconds=(5, 86400),
+)
+
 DAY_SECONDS = 24 * 60 * 60
 
 
@@ -77,9 +86,10 @@ def host_mistakes(host, want):
             yield f"{host}: {value!r} is neither a host name nor an IP address. Leave out any port."
     if want["listen"] and parse_ip(want["listen"]) is None:
         yield f"{host}: kvraft_listen must be an IP address, not {want['listen']!r}."
-    for port in ("client_port", "peer_port"):
-        if not str(want[port]).isdecimal() or not 1024 <= int(want[port]) <= 65535:
-            yield f"{host}: kvraft_{port} must be a number from 1024 to 65535, not {want[port]!r}."
+    for field, (low, high) in RANGES.items():
+        if not str(want[field]).isdecimal() or not low <= int(want[field]) <= high:
+            yield (f"{host}: kvraft_{field} must be a number from {low} to {high}, "
+                   f"not {want[field]!r}.")
     for field in ("settings", "host_settings"):
         if not isinstance(want[field], dict):
             yield f"{host}: kvraft_{field} must be a mapping, such as {{max-data-bytes: 1GiB}}."
@@ -96,7 +106,7 @@ def duplicates(wanted):
                 yield f"{listing(hosts)} have the same kvraft_{field}, {value}. Give each its own."
 
 
-def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
+def make_plan(wanted, found, certs, may_found, now_seconds):
     """Returns what to change and in which order. Raises `Problems` if nothing may be changed."""
     stop_at(unreachable_hosts(wanted, found))
     stop_at([certs["error"]] if "error" in certs else [])
@@ -106,6 +116,7 @@ def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
 
     has_data = any(facts["has_data"] for facts in found.values())
     is_founding = may_found and not has_data
+    renew_days = max(int(want["renew_days"]) for want in wanted.values())
     renew_before_seconds = now_seconds + renew_days * DAY_SECONDS
     commands = certs_commands(wanted, certs, renew_before_seconds)
     stop_at([
@@ -119,6 +130,9 @@ def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
     nodes = {host: plan_node(host, wanted, found, certs, commands, now_seconds) for host in wanted}
     turns = [host for host, node in nodes.items() if node["is_serving"] and node["needs_start"]]
     turns.sort(key=lambda host: turn_rank(wanted[host], found[host]))
+    # The new hosts that are to become further voters must be prepared first.
+    if all(facts["has_data"] for facts in found.values()):
+        stop_at(needed_voters(turns, wanted, found))
     plan = dict(
         nodes=nodes,
         turns=turns,
@@ -134,13 +148,16 @@ def make_plan(wanted, found, certs, may_found, renew_days, now_seconds):
 
 
 def unreachable_hosts(wanted, found):
-    for host, facts in found.items():
-        if facts.get("unreachable") or facts.get("failed"):
-            yield f"{host} cannot be inspected: {facts['msg'].strip()}"
-            yield "Each host needs SSH, systemd, Python 3, iproute2, and a user who can become root."
-            yield (f"If {host} is down, bring it back. If it is lost for good, put a new machine in "
-                   "its place, or take it out of the inventory after: "
+    hosts = [host for host in found if found[host].get("unreachable") or found[host].get("failed")]
+    for host in hosts:
+        yield f"{host} cannot be inspected: {found[host]['msg'].strip()}"
+        yield "Each host needs SSH, systemd, Python 3, iproute2, and a user who can become root."
+        if 2 * len(hosts) < len(found):
+            yield (f"If {host} is down, bring it back. If it is lost for good, put a new machine "
+                   "in its place, or take it out of the inventory after: "
                    f"kvcli member remove {wanted[host]['name']}")
+        else:
+            yield "If these hosts are lost, see 'A majority is lost' in docs/operate/backup.md."
 
 
 def wrong_hosts(wanted, found):
@@ -211,9 +228,25 @@ def settings_that_would_be_lost(wanted, found):
             continue
         kept = OWN_SETTINGS + list(further_settings(wanted[host]))
         lost = [name for name in settings["names"] if name not in kept]
+        edited = f"{host}: /etc/kvnode/{wanted[host]['name']}.toml was edited by hand, and"
         if lost:
-            yield (f"{host}: /etc/kvnode/{wanted[host]['name']}.toml was edited by hand, and sets "
-                   f"{listing(lost)}. Copy that to kvraft_settings, or delete it from the file.")
+            yield (f"{edited} sets {listing(lost)}. Copy that to kvraft_settings, or delete it "
+                   "from the file.")
+        for value in lost_addresses(wanted[host], settings["addresses"], found):
+            yield (f"{edited} has the address {value}. Make kvraft_address, kvraft_listen and the "
+                   "ports in the inventory agree with that. You can change them in a later run.")
+
+
+def lost_addresses(want, present, found):
+    """Returns the addresses in a node's `present` settings that it would no longer have."""
+    members = dict(member.partition("=")[::2] for member in present.get("cluster", "").split(","))
+    present = {"listen-peer": members.get(want["name"]), **present}
+    listen = dict(want, address=listen_host(want, found))
+    for kind in ("client", "peer"):
+        kept = [None, address(want, f"{kind}_port"), address(listen, f"{kind}_port")]
+        for name in (f"listen-{kind}", f"advertise-{kind}"):
+            if present.get(name) not in kept:
+                yield present[name]
 
 
 def wrong_certificates(wanted, found, certs):
@@ -326,12 +359,26 @@ def has_certificate(issued, installed):
 
 
 def turn_rank(want, facts):
-    """Orders the restarts. An unhealthy node is first, because the others wait for it, and the
-    leader is last, so that leadership moves only once."""
-    for member in facts["members"]:
-        if member["name"] == want["name"] and member["reason"] is None:
-            return 2 if member["role"] == "leader" else 1
-    return 0
+    """Returns the key by which the restarts are sorted.
+
+    An unhealthy node is first, because the others wait for it. Then comes one whose update was
+    begun before, so that a bad package spreads no further. The leader is last, so that leadership
+    moves only once.
+    """
+    own = [member for member in facts["members"] if member["name"] == want["name"]]
+    is_healthy = any(member["reason"] is None for member in own)
+    is_leader = any(member["role"] == "leader" for member in own)
+    return (is_healthy, not facts["is_restart_pending"], is_leader)
+
+
+def needed_voters(turns, wanted, found):
+    """Refuses at once to restart a voter of a cluster that can never do without one."""
+    for host in turns:
+        voters = [member["name"] for member in found[host]["members"] if member["voter"]]
+        if len(voters) <= 2 and wanted[host]["name"] in voters:
+            yield (f"The cluster has only {listing(voters)} as voters, so a restart would stop it. "
+                   "Add a third voter first. If you accept the outage, run "
+                   "`systemctl stop kvnode.target` on the hosts, and then the playbook.")
 
 
 def node_settings(host, wanted, found):
@@ -339,9 +386,13 @@ def node_settings(host, wanted, found):
     want = wanted[host]
     listen = dict(want, address=listen_host(want, found))
     members = [f"{other['name']}={address(other, 'peer_port')}" for other in wanted.values()]
+    cluster = ",".join(sorted(members))
+    # A node with data ignores this list, so a new one would not be worth a restart.
+    if found[host]["has_data"] and found[host]["settings"]:
+        cluster = found[host]["settings"]["addresses"].get("cluster") or cluster
     settings = {
         "name": want["name"],
-        "cluster": ",".join(sorted(members)),
+        "cluster": cluster,
         "listen-client": address(listen, "client_port"),
         "listen-peer": address(listen, "peer_port"),
         "advertise-client": address(want, "client_port"),
@@ -469,4 +520,4 @@ class ActionModule(ActionBase):
             return check_inventory(wanted)
         found = {host: hostvars[host]["_kvraft_found"] for host in hosts}
         may_found = args["may_found"] is True
-        return make_plan(wanted, found, args["certs"], may_found, int(args["renew_days"]), time.time())
+        return make_plan(wanted, found, args["certs"], may_found, time.time())

@@ -42,8 +42,10 @@ import json
 import os
 import platform
 import re
+import select
 import shutil
 import socket
+import sys
 import time
 
 from ansible.module_utils.basic import AnsibleModule
@@ -55,6 +57,11 @@ KVCLI = "/usr/bin/kvcli"
 # This file exists from the first change of a node's files until its restart, so that the next run
 # finishes an interrupted one. A reboot restarts the node too, and empties /run.
 RESTART_PENDING = "/run/kvraft-restart-pending"
+
+# The settings whose values the plan gets. It only learns the names of the others.
+ADDRESS_SETTINGS = [
+    "cluster", "listen-client", "listen-peer", "advertise-client", "advertise-peer",
+]
 
 # How long a node must stay healthy, so that one that fails just after its start stops the run.
 SETTLE_SECONDS = 3
@@ -92,9 +99,9 @@ def obstacle_to_stopping(name, status):
     return None
 
 
-def obstacle_to_health(name, status):
-    """Returns why the member `name` is not healthy, or None if it is."""
-    if status["verdict"] not in ("healthy", "degraded"):
+def obstacle_to_health(name, status, is_whole_cluster=False):
+    """Returns why the member `name`, or else the whole cluster, is not healthy, or None."""
+    if status["verdict"] not in (["healthy"] if is_whole_cluster else ["healthy", "degraded"]):
         return "the status of the cluster is " + status["verdict"]
     for member in members_of(status):
         if member["name"] == name:
@@ -161,46 +168,34 @@ class Node:
             shutil.rmtree(os.path.dirname(package))
         return dict(changed=True)
 
+    def start(self):
+        """Starts a node that does not serve with its new files. Other hosts may do the same."""
+        def refuse_if_serving(_):
+            if self._is_serving() and self._property("ActiveState") != "activating":
+                raise Trouble(
+                    f"{self.name} has started meanwhile, so the majority may need it.",
+                    "Run the playbook again, and it will restart the node in its turn.",
+                )
+
+        self._switch(refuse_if_serving)
+        return dict(changed=True)
+
     def restart(self):
-        """Checks the files NAME.toml.new and NAME.pem.new, and starts the node with them."""
-        new_settings = self.settings + ".new"
-        new_certificate = self.certificate + ".new"
-        try:
-            self._check(new_settings, new_certificate)
-            # Asking with the new certificate also proves that the other nodes accept it.
-            self._wait_until_spare(new_certificate)
-            touch(RESTART_PENDING)
-            replace(new_certificate, self.certificate)
-            replace(new_settings, self.settings)
-        finally:
-            remove(new_settings)
-            remove(new_certificate)
-        code, _, error = self._try("systemctl", "restart", self.unit)
-        if code != 0:
-            raise Trouble(f"{self.name} does not start: {error.strip()}", *self._diagnosis())
-        if self._is_newer_than_process(self._pid("kvetcd"), "/usr/bin/kvetcd"):
-            self._run("systemctl", "try-restart", "kvetcd")
-        remove(RESTART_PENDING)
+        """Restarts the node with its new files once the cluster can spare it, and waits for it."""
+        # Asking with the new certificate also proves that the other nodes accept it.
+        verdict = self._switch(self._wait_until_spare)
+        # A node can follow its leader and still be of no use, for example if its memory is full.
+        self._wait_until_healthy(verdict == "healthy", self.params["timeout_seconds"])
         return dict(changed=True)
 
     def wait(self):
-        """Waits until the node has been healthy for a few seconds in one process."""
-        def obstacle():
-            if self._property("ActiveState") in ("failed", "inactive"):
-                raise Trouble(f"{self.name} has stopped.", *self._diagnosis())
-            pid = self._pid()
-            deadline = time.monotonic() + SETTLE_SECONDS
-            while True:
-                why = obstacle_to_health(self.name, self._status())
-                if why is None and self._pid() != pid:
-                    why = "it has restarted"
-                if why is not None or deadline <= time.monotonic():
-                    return why
-                time.sleep(1)
+        """Waits until this node is healthy, whatever the state of the others."""
+        self._wait_until_healthy(False, self.params["timeout_seconds"])
+        return {}
 
-        why = wait_for(obstacle, self.params["timeout_seconds"])
-        if why is not None:
-            raise Trouble(f"{self.name} has not become healthy: {why}", *self._diagnosis())
+    def verify(self):
+        """Checks that the whole cluster is healthy."""
+        self._wait_until_healthy(True, self._short_wait_seconds())
         return {}
 
     def connect(self):
@@ -235,6 +230,7 @@ class Node:
                 "If the cluster has lost its data, restore it from a backup: see "
                 "docs/operate/ansible.md.",
             )
+
         def obstacle():
             return None if has_data(self.data_dir) else "it has no data"
 
@@ -266,6 +262,49 @@ class Node:
                 )
         return dict(changed=True)
 
+    def _switch(self, guard):
+        """Checks the files NAME.toml.new and NAME.pem.new, and starts the node with them.
+
+        Just before, it calls `guard` with the path of the new certificate. Returns its result.
+        """
+        new_settings = self.settings + ".new"
+        new_certificate = self.certificate + ".new"
+        try:
+            self._check(new_settings, new_certificate)
+            result = guard(new_certificate)
+            touch(RESTART_PENDING)
+            replace(new_certificate, self.certificate)
+            replace(new_settings, self.settings)
+        finally:
+            remove(new_settings)
+            remove(new_certificate)
+        code, _, error = self._try("systemctl", "restart", self.unit)
+        if code != 0:
+            raise Trouble(f"{self.name} does not start: {error.strip()}", *self._diagnosis())
+        if self._is_newer_than_process(self._pid("kvetcd"), "/usr/bin/kvetcd"):
+            self._run("systemctl", "try-restart", "kvetcd")
+        remove(RESTART_PENDING)
+        return result
+
+    def _wait_until_healthy(self, is_whole_cluster, timeout_seconds):
+        """Waits until the node has been healthy for a few seconds in one process."""
+        def obstacle():
+            if self._property("ActiveState") in ("failed", "inactive"):
+                raise Trouble(f"{self.name} has stopped.", *self._diagnosis())
+            pid = self._pid()
+            deadline = time.monotonic() + SETTLE_SECONDS
+            while True:
+                why = obstacle_to_health(self.name, self._status(), is_whole_cluster)
+                if why is None and self._pid() != pid:
+                    why = "it has restarted"
+                if why is not None or deadline <= time.monotonic():
+                    return why
+                time.sleep(1)
+
+        why = wait_for(obstacle, timeout_seconds)
+        if why is not None:
+            raise Trouble(f"{self.name} is not well: {why}", *self._diagnosis())
+
     def _install_deb(self, package):
         # apt-get would skip a package that was built again under the same version.
         def obstacle():
@@ -290,18 +329,22 @@ class Node:
         code, _, error = self._try(KVNODE, "config", "check", "--config", settings,
                                    "--tls", certificate, "--data-dir", self.data_dir)
         if code != 0:
+            warning = ("Its new package is installed already, so do not restart the node or its "
+                       "host until a run has succeeded.")
             raise Trouble(
                 f"{self.name} would not start with the new files, so it keeps its old ones.",
                 *error.splitlines(),
+                *([warning] if self._runs_old_program() else []),
                 "Correct the inventory, and run the playbook again.",
             )
 
     def _wait_until_spare(self, certificate):
-        """Waits until the cluster can do without this node."""
+        """Waits until the cluster can do without this node, and returns its verdict then."""
+        status = {}
+
         def obstacle():
-            if not self._is_serving():
-                return None
-            return obstacle_to_stopping(self.name, self._status(certificate))
+            status.update(self._status(certificate))
+            return obstacle_to_stopping(self.name, status) if self._is_serving() else None
 
         why = wait_for(obstacle, self.params["timeout_seconds"])
         if why is not None:
@@ -311,6 +354,7 @@ class Node:
                 "Run the playbook again when the cluster is healthy. If you accept an outage "
                 f"instead, first run this on the host: systemctl stop {self.unit}",
             )
+        return status["verdict"]
 
     def _advice_for_joining(self):
         status = self._status()
@@ -319,7 +363,7 @@ class Node:
         member = f"{self.name}={self.params['peer_address']}"
         again = "Then run the playbook again."
         if status["verdict"] == "no-quorum":
-            lost = "The others have no majority. See 'A majority is lost' in docs/operate/backup.md."
+            lost = "The others cannot serve. See 'A majority is lost' in docs/operate/backup.md."
             return [says, unmounted, lost]
         if status["verdict"] not in ("healthy", "degraded"):
             return [says, *self._doctor(self.certificate)]
@@ -356,8 +400,8 @@ class Node:
         """Runs kvcli with the certificate of the node, which has no role."""
         # The inventory may have new addresses, at which no node listens yet.
         present = self._read_settings()
-        own = [present.get(key, "").strip("\"'") for key in ("advertise-client", "listen-client")]
-        own = [address for address in own if address and not re.match(r"0\.0\.0\.0|\[::\]", address)]
+        own = [present[key] for key in ("advertise-client", "listen-client") if key in present]
+        own = [address for address in own if not address.startswith(("0.0.0.0:", "[::]:"))]
         endpoints = ",".join(dict.fromkeys(self.params["endpoints"] + own))
         tls = certificate or self.certificate
         return self._try(KVCLI, "--endpoints", endpoints, "--tls", tls, *args)
@@ -402,17 +446,20 @@ class Node:
 
     def _read_settings(self):
         """Returns the keys of the node's settings, each with the first word of its value."""
-        return dict(re.findall(r"(?m)^\s*[\"']?([\w-]+)[\"']?\s*=\s*(\S+)", read(self.settings)))
+        line = r"""(?m)^\s*["']?([\w-]+)["']?\s*=\s*["']?([^\s"']*)"""
+        return dict(re.findall(line, read(self.settings)))
 
     def _describe_settings(self):
         if not os.path.exists(self.settings):
             return None
         first_line, _, rest = read(self.settings).partition("\n")
+        settings = self._read_settings()
         return dict(
             checksum=checksum(self.settings),
             first_line=first_line,
             rest_checksum=hashlib.sha256(rest.encode()).hexdigest(),
-            names=sorted(self._read_settings()),
+            names=sorted(settings),
+            addresses={name: settings[name] for name in ADDRESS_SETTINGS if name in settings},
         )
 
     def _describe_certificate(self):
@@ -429,7 +476,7 @@ class Node:
         )
 
     def _describe_members(self):
-        fields = ("name", "peer_addr", "role", "reason")
+        fields = ("name", "peer_addr", "role", "voter", "reason")
         return [{field: member[field] for field in fields} for member in members_of(self._status())]
 
     def _short_wait_seconds(self):
@@ -459,9 +506,21 @@ def wait_for(obstacle, timeout_seconds):
     deadline = time.monotonic() + timeout_seconds
     while True:
         why = obstacle()
+        if has_ansible_left():
+            raise Trouble("The run was interrupted.")
         if why is None or deadline <= time.monotonic():
             return why
         time.sleep(0.5)
+
+
+def has_ansible_left():
+    """Returns whether nobody reads our output any more, as after Ctrl-C.
+
+    No signal tells a module that. If it went on, it could restart its node during the next run.
+    """
+    poll = select.poll()
+    poll.register(sys.stdout, 0)  # errors and hang-ups are always reported
+    return bool(poll.poll(0))
 
 
 def has_data(data_dir):

@@ -1,7 +1,5 @@
 ---
 - name: Change the hosts
-  # SSH would wait for hours for a host that dies while it is connected.
-  timeout: "{{ 2 * kvraft_timeout_seconds | int + 600 }}"
   vars:
     _kvraft_node: "{{ _kvraft_plan.nodes[inventory_hostname] }}"
   module_defaults:
@@ -61,9 +59,9 @@
       loop_control:
         loop_var: _kvraft_turn
 
-    - name: Check that all nodes are healthy
+    - name: Check that the cluster is healthy, as seen from each host
       kvraft_node:
-        step: wait
+        step: verify
 
     - name: Show how to use the cluster
       ansible.builtin.debug:

@@ -1,4 +1,12 @@
 ---
+# Without keepalives, SSH would wait for hours for a host that dies while it is connected.
+- name: Let SSH notice a dead host
+  vars:
+    _kvraft_configured: >-
+      {{ lookup('ansible.builtin.config', 'ssh_extra_args', plugin_type='connection', plugin_name='ssh') }}
+  ansible.builtin.set_fact:
+    ansible_ssh_extra_args: "{{ ansible_ssh_extra_args | default(_kvraft_configured) }} -o ServerAliveInterval=10"
+
 - name: Read the inventory and the package
   ansible.builtin.set_fact:
     _kvraft_wanted:
@@ -11,6 +19,8 @@
       host_settings: "{{ kvraft_host_settings }}"
       certificate_hosts: "{{ kvraft_certificate_hosts }}"
       package: "{{ kvraft_package | kvraft_read_package(inventory_dir) }}"
+      renew_days: "{{ kvraft_renew_days }}"
+      timeout_seconds: "{{ kvraft_timeout_seconds }}"
       variables: "{{ query('ansible.builtin.varnames', '^kvraft_') }}"
 
 - name: Check the inventory
@@ -27,7 +37,6 @@
     endpoints: "{{ _kvraft_inventory.endpoints }}"
   # The plan stops the run if a host does not answer, and explains what to do.
   any_errors_fatal: false
-  timeout: 90
   ignore_errors: true
   ignore_unreachable: true
   register: _kvraft_inspected
@@ -42,7 +51,6 @@
     hosts: "{{ groups[kvraft_group] }}"
     certs: "{{ kvraft_certs_dir | kvraft_read_certs(inventory_dir) }}"
     may_found: "{{ kvraft_found | bool }}"
-    renew_days: "{{ kvraft_renew_days }}"
   run_once: true # noqa: run-once[task]
   register: _kvraft_plan
 

@@ -4,8 +4,3 @@
 - name: Update the node on {{ _kvraft_turn }}
   ansible.builtin.include_tasks: update.yml
   when: inventory_hostname == _kvraft_turn
-
-- name: Wait until the node is healthy on {{ _kvraft_turn }}
-  kvraft_node:
-    step: wait
-  when: inventory_hostname == _kvraft_turn

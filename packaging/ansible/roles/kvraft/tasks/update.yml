@@ -40,6 +40,6 @@
     mode: "0640"
   diff: false
 
-- name: Check the new files, and start the node with them once the cluster can spare it
+- name: Check the new files, and start the node with them
   kvraft_node:
-    step: restart
+    step: "{{ 'restart' if _kvraft_node.is_serving else 'start' }}"
