@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use tests::{CommandOutput, host};
+use tests::machine::shell_blocks;
+use tests::{CommandOutput, host, programs};
 
 use crate::tls::Secure;
 
 /// Returns the content of each file in the directory of certificates, by its name.
 fn files(secure: &Secure) -> BTreeMap<String, Vec<u8>> {
     let entries = secure.certs.read_dir().expect("a directory").flatten();
+    let entries = entries.filter(|entry| entry.file_name() != "issued");
     let file = |entry: std::fs::DirEntry| {
         (entry.file_name().display().to_string(), std::fs::read(entry.path()).expect("a file"))
     };
@@ -78,9 +80,10 @@ fn a_revoked_key_gets_no_new_certificate() {
     let secure = Secure::prepare(1);
     // The revoked certificate of bob is an earlier one for the same key.
     secure.certs(["client", "bob"]);
-    secure.shell("cp client-bob.crt earlier.crt");
+    // It has no copy in `issued` yet, as if an earlier version had made it.
+    secure.shell("cp client-bob.crt earlier.crt; rm -r issued");
     secure.certs(["renew", "client-bob"]);
-    secure.shell("revoke client-alice; revoke earlier");
+    secure.shell("revoke client-alice; revoke earlier; rm earlier.crt");
     let (ran, renewed) = renew(&secure, &[]);
     ran.expect_code(0).expect_output(&["client-alice is revoked", "client-bob is revoked"]);
     assert_eq!(renewed, ["node-n1"]);
@@ -97,6 +100,60 @@ fn a_revoked_key_gets_no_new_certificate() {
 }
 
 #[test]
+fn a_revoked_key_is_refused_even_if_its_certificate_was_deleted() {
+    if host::lacks("openssl", "a_revoked_key_is_refused_even_if_its_certificate_was_deleted") {
+        return;
+    }
+    let secure = Secure::prepare(1);
+    secure.shell("revoke client-alice; rm client-alice.{crt,pem}");
+    secure.try_certs(["client", "alice"]).expect_code(78).expect_output(&["alice is revoked"]);
+}
+
+#[test]
+fn the_documented_revocation_covers_a_certificate_that_was_renewed_since() {
+    if host::lacks(
+        "openssl",
+        "the_documented_revocation_covers_a_certificate_that_was_renewed_since",
+    ) {
+        return;
+    }
+    let mut secure = Secure::prepare(3);
+    secure.certs(["client", "app"]);
+    secure.shell("cp client-app.pem stolen.pem");
+    secure.certs(["renew"]);
+    let page = include_str!("../../docs/operate/security.md");
+    let (_, section) = page.split_once("## Revoking a certificate").expect("a section");
+    let steps = shell_blocks(section).next().expect("commands");
+    let kvnode = programs::kvnode();
+    secure.shell(&format!("kvnode() {{ '{}' \"$@\"; }}; cd ..; {steps}", kvnode.display()));
+    secure.start();
+    for file in ["stolen", "client-app"] {
+        secure.kvcli_with(file, &["get", "k"]).expect_code(5).expect_output(&["revoked"]);
+    }
+}
+
+#[test]
+fn a_new_file_never_drops_a_revocation_of_a_trusted_ca() {
+    if host::lacks("openssl", "a_new_file_never_drops_a_revocation_of_a_trusted_ca") {
+        return;
+    }
+    let secure = Secure::prepare(1);
+    secure
+        .shell("cp ca.crt plain; revoke client-alice; cat ca.crt >> node-n1.pem; mv plain ca.crt");
+    let before = files(&secure);
+    let refusals = [&["renew", "node-n1"][..], &["node", "n1", "db1"]]
+        .map(|command| secure.try_certs(command).expect_code(78));
+    assert_eq!(files(&secure), before);
+    let (_, fix) = refusals[0].stderr.split_once("Copy its lists: ").expect("advice");
+    secure.shell(fix);
+    assert_eq!(renew(&secure, &[]).1, ["node-n1"]);
+
+    secure.shell("rm ca.crt ca.key");
+    secure.certs(["init"]);
+    secure.certs(["node", "n1", "db1"]);
+}
+
+#[test]
 fn certificates_that_cannot_be_renewed_are_named_and_do_not_hold_up_the_others() {
     if host::lacks(
         "openssl",
@@ -109,6 +166,9 @@ fn certificates_that_cannot_be_renewed_are_named_and_do_not_hold_up_the_others()
         "issue other /CN=other ca basicConstraints=CA:true
         issue client-foreign /CN=admin other extendedKeyUsage=clientAuth
         issue client-mail /CN=admin ca extendedKeyUsage=emailProtection
+        issue client-ca /CN=sub ca basicConstraints=CA:true
+        issue client-org /O=acme/CN=app ca extendedKeyUsage=clientAuth
+        issue client-uri /CN=app ca subjectAltName=URI:urn:app
         rm client-alice.key; cp node-n3.key node-n1.key; echo damaged > node-n2.crt",
     );
     let (ran, renewed) = renew(&secure, &[]);
@@ -116,6 +176,9 @@ fn certificates_that_cannot_be_renewed_are_named_and_do_not_hold_up_the_others()
     ran.expect_code(78).expect_output(&[
         "client-foreign: its CA is not in ca.crt",
         "client-mail: it is neither for servers nor for clients",
+        "client-ca: it is a CA, or has names that a renewal would drop",
+        "client-org: it is a CA, or has names",
+        "client-uri: it is a CA, or has names",
         "client-alice.key: No such file",
         "node-n1.key belongs to another certificate",
         "node-n2.crt: it has no certificate",

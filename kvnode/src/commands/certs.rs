@@ -1,6 +1,7 @@
 //! `kvnode certs`: a CA for one cluster, and the certificates that it signs. The CA may also come
 //! from another tool.
 
+mod issued; // copies of all certificates
 mod renew; // `kvnode certs renew`
 mod revoked; // keys that must not be signed again
 
@@ -156,6 +157,7 @@ fn create(args: &CertsArgs, file: &str, subject: &Subject) -> Result<String, Fai
     }
     let dir = &args.certs_dir;
     let ca_key = ca_key(dir)?;
+    revoked::check_lists_are_kept(dir, file)?;
     let (key, is_new) = key(&dir.join(format!("{file}.key")))?;
     if !is_new && RevokedKeys::in_dir(dir)?.contains(&key.subject_public_key_info()) {
         return Err(Exit::Config.with_message(revoked::refusal(dir, file)));
@@ -207,7 +209,9 @@ fn sign(
     let ca_path = dir.join("ca.crt");
     let cas = std::fs::read_to_string(&ca_path)
         .or_exit(Exit::Io, || format!("cannot read {}", ca_path.display()))?;
-    let certificate = issue(&params, key, &ca_path, ca_key)?;
+    let signed = issue(&params, key, &ca_path, ca_key)?;
+    issued::keep(dir, file, &signed)?;
+    let certificate = signed.pem();
     // `FILE.crt` comes last, because it decides whether a renewal is still due after a crash.
     let all = format!("{certificate}{}{cas}", key.serialize_pem());
     replace(&dir.join(format!("{file}.pem")), &all, 0o600)?;
@@ -215,14 +219,13 @@ fn sign(
     Ok(params.not_after.date())
 }
 
-/// Signs a certificate and returns it as PEM. The issuer is the CA in the file `cas` that belongs
-/// to `ca_key`.
+/// Signs a certificate. The issuer is the CA in the file `cas` that belongs to `ca_key`.
 fn issue(
     params: &CertificateParams,
     key: &KeyPair,
     cas: &Path,
     ca_key: &KeyPair,
-) -> Result<String, Failure> {
+) -> Result<rcgen::Certificate, Failure> {
     let unusable = |why: &str| Exit::Config.with_message(format!("{}: {why}", cas.display()));
     let all = tls::certificates(cas).map_err(|error| Exit::Config.with_message(error))?;
     let mut parsed = all.iter().filter_map(|der| Some((der, tls::Certificate::parse(der)?)));
@@ -236,7 +239,7 @@ fn issue(
     let valid = signed.filter(|signed| {
         tls::Certificate::parse(signed.der()).is_some_and(|signed| signed.names_issuer(&ca))
     });
-    valid.map(|signed| signed.pem()).ok_or_else(|| {
+    valid.ok_or_else(|| {
         unusable(
             "the name of this CA has a form that cannot be copied. Sign with the tool that has \
              made it",

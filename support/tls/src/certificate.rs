@@ -65,6 +65,25 @@ impl<'a> Certificate<'a> {
         extension.flat_map(|names| &names.value.general_names)
     }
 
+    /// Whether the certificate has no names other than a common name, [`NODE_UNIT`] and its
+    /// [hosts](Certificate::hosts).
+    pub fn has_only_plain_names(&self) -> bool {
+        let subject = self.0.subject();
+        let plain = subject.iter_common_name().count() + usize::from(self.is_marked_as_node());
+        subject.iter_attributes().count() == plain
+            && self.general_names().count() == self.hosts().len()
+    }
+
+    /// Whether the certificate is that of a CA.
+    pub fn is_ca(&self) -> bool {
+        self.0.is_ca()
+    }
+
+    /// Returns the serial number, in hexadecimal digits.
+    pub fn serial(&self) -> String {
+        format!("{:X}", self.0.serial)
+    }
+
     /// Returns when the certificate expires, in seconds since 1970.
     pub fn expiry_s(&self) -> u64 {
         u64::try_from(self.0.validity().not_after.timestamp()).unwrap_or(0)

@@ -203,6 +203,11 @@ impl Revocations {
         Ok(())
     }
 
+    /// Whether these lists name a certificate of `ca` that the `others` do not name.
+    pub fn go_beyond(&self, others: &Revocations, ca: &Certificate<'_>) -> bool {
+        self.0.difference(&others.0).any(|(issuer, _)| issuer == ca.0.subject().as_raw())
+    }
+
     /// Whether a list names this certificate, which is in DER.
     pub fn contains(&self, der: &[u8]) -> bool {
         let is_listed = |Certificate(parsed)| {

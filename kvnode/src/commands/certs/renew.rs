@@ -100,6 +100,13 @@ fn plan(
              again if it is still needed",
         ));
     }
+    if old.is_ca() || !old.has_only_plain_names() {
+        return Err(refuse(
+            "it is a CA, or has names that a renewal would drop, such as a URI or an organization. \
+             Renew it with the tool that has made it",
+        ));
+    }
+    revoked::check_lists_are_kept(dir, file)?;
     let path = dir.join(format!("{file}.key"));
     let pem = std::fs::read_to_string(&path)
         .or_exit(Exit::Config, || format!("cannot read {}", path.display()))?;

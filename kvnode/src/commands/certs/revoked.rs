@@ -6,20 +6,19 @@ use std::path::Path;
 
 use tls::{Certificate, Revocations};
 
-use super::files_in;
+use super::{files_in, issued};
 use crate::exit::{Exit, Failure};
 
 /// The public keys of the revoked certificates in a directory.
 pub(super) struct RevokedKeys(BTreeSet<Vec<u8>>);
 
 impl RevokedKeys {
-    /// Compares all certificates in `dir` with all revocation lists there. Fails if the lists in
-    /// `ca.crt` cannot be read.
+    /// Compares all certificates in `dir`, including replaced ones, with all revocation lists
+    /// there. Fails if the lists in `ca.crt` cannot be read.
     pub(super) fn in_dir(dir: &Path) -> Result<RevokedKeys, Failure> {
-        let mut revocations = Revocations::default();
-        revocations.add_file(&dir.join("ca.crt")).map_err(|it| Exit::Config.with_message(it))?;
+        let mut revocations = lists_of_ca(dir)?;
         let mut certificates = Vec::new();
-        for path in files_in(dir, &["crt", "pem", "crl"])? {
+        for path in files_in(dir, &["crt", "pem", "crl"])?.into_iter().chain(issued::all(dir)?) {
             // These may be any files, and a damaged one must not keep us from replacing it.
             let _ = revocations.add_file(&path);
             certificates.extend(tls::certificates(&path).unwrap_or_default());
@@ -32,6 +31,35 @@ impl RevokedKeys {
     pub(super) fn contains(&self, public_key: &[u8]) -> bool {
         self.0.contains(public_key)
     }
+}
+
+fn lists_of_ca(dir: &Path) -> Result<Revocations, Failure> {
+    let mut revocations = Revocations::default();
+    revocations.add_file(&dir.join("ca.crt")).map_err(|it| Exit::Config.with_message(it))?;
+    Ok(revocations)
+}
+
+/// Fails if replacing `FILE.pem` would undo a revocation, because the new file gets only the lists
+/// in `ca.crt`. The lists of a CA that is no longer trusted may go.
+pub(super) fn check_lists_are_kept(dir: &Path, file: &str) -> Result<(), Failure> {
+    let path = dir.join(format!("{file}.pem"));
+    let mut present = Revocations::default();
+    if present.add_file(&path).is_err() {
+        return Ok(()); // it is missing or damaged, so nobody relies on it
+    }
+    let kept = lists_of_ca(dir)?;
+    let ca_path = dir.join("ca.crt");
+    let cas = tls::certificates(&ca_path).map_err(|it| Exit::Config.with_message(it))?;
+    let mut cas = cas.iter().filter_map(|der| Certificate::parse(der));
+    if cas.any(|ca| present.go_beyond(&kept, &ca)) {
+        return Err(Exit::Config.with_message(format!(
+            "{0} revokes certificates that {1} does not, and a new file would accept them again. \
+             Copy its lists: sed -n '/BEGIN X509 CRL/,/END X509 CRL/p' {0} >> {1}",
+            path.display(),
+            ca_path.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the message that explains why the certificate `file` is not renewed.

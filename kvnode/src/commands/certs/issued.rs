@@ -1,0 +1,44 @@
+//! Keeps a copy of each certificate, as `issued/FILE/SERIAL.crt`. A certificate stays valid after
+//! its renewal, so it must remain possible to revoke it, and to find the key of a revoked one.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use tls::Certificate;
+
+use super::{files_in, replace};
+use crate::exit::{Exit, Failure, OrExit};
+
+const DIRECTORY: &str = "issued";
+
+/// Keeps the `new` certificate of `file`, and the one that it is about to replace, which may come
+/// from an earlier version or another tool.
+pub(super) fn keep(dir: &Path, file: &str, new: &rcgen::Certificate) -> Result<(), Failure> {
+    let copies = dir.join(DIRECTORY).join(file);
+    std::fs::create_dir_all(&copies)
+        .or_exit(Exit::Io, || format!("cannot create {}", copies.display()))?;
+    let save = |der: &[u8], pem: &str| {
+        let serial = Certificate::parse(der).expect("it was parsed before").serial();
+        replace(&copies.join(format!("{serial}.crt")), pem, 0o644)
+    };
+    let old = dir.join(format!("{file}.crt"));
+    // A damaged file must not keep us from replacing it.
+    if let (Ok(chain), Ok(pem)) = (tls::certificates(&old), std::fs::read_to_string(&old)) {
+        save(&chain[0], &pem)?;
+    }
+    save(new.der(), &new.pem())
+}
+
+/// Returns the paths of all copies.
+pub(super) fn all(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let issued = dir.join(DIRECTORY);
+    let entries = match issued.read_dir() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.or_exit(Exit::Io, || format!("cannot read {}", issued.display()))?,
+    };
+    let mut paths = Vec::new();
+    for copies in entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir()) {
+        paths.extend(files_in(&copies, &["crt"])?);
+    }
+    Ok(paths)
+}
