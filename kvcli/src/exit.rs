@@ -47,10 +47,12 @@ pub(crate) fn run(
         _ => error_mode(cli.global.output.as_deref(), files.as_ref().ok()),
     };
     let settings = files.and_then(|files| {
-        Settings::new(cli.global, &cli.command, |name| std::env::var_os(name), files)
+        let tls = cli.global.tls.clone();
+        let settings =
+            Settings::new(cli.global, &cli.command, |name| std::env::var_os(name), files)?;
+        Settings { shared_clerk: shared_clerk.clone(), ..settings }
+            .or_local_node(&cli.command, &tls)
     });
-    let settings =
-        settings.map(|settings| Settings { shared_clerk: shared_clerk.clone(), ..settings });
     report(settings.and_then(|settings| command(cli.command, &settings)), mode)
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings_files::SettingsFiles;
 use crate::command_line::sources;
-use crate::command_line::{self, Cli, Command, Mode, parse};
+use crate::command_line::{self, Cli, Command, Global, Mode, parse};
 use crate::{commands, demo, exit, output, shell, supervisor};
 
 /// Runs `kvcli` with the arguments of this process.
@@ -29,6 +29,9 @@ pub fn main() -> ExitCode {
             for warning in cli::unknown_variables("KVCLI_", &sources::variables()) {
                 output::warn(mode, &warning);
             }
+            if let Some(warning) = files.as_ref().ok().and_then(|it| overridden(&global, it)) {
+                output::warn(mode, &warning);
+            }
             exit::run(cli, files, &SharedClerk::default(), |command, settings| match command {
                 Command::Shell => shell::run(&global, settings),
                 command => commands::run(command, settings).map(|()| 0),
@@ -36,6 +39,18 @@ pub fn main() -> ExitCode {
         }
         Err(error) => exit::report_parse_error(&error, &words, exit::error_mode(None, None)),
     })
+}
+
+/// Returns a warning if a variable, which the user may have forgotten, chooses another cluster than
+/// the file of `--config`.
+fn overridden(global: &Global, files: &SettingsFiles) -> Option<String> {
+    if global.config.is_none() || global.endpoints.is_some() {
+        return None;
+    }
+    let in_file = files.iter().find_map(|file| file.get("endpoints"))?;
+    let variable = std::env::var("KVCLI_ENDPOINTS").ok()?;
+    (!variable.is_empty() && variable != in_file.text)
+        .then(|| format!("warning: KVCLI_ENDPOINTS overrides the endpoints in {}", in_file.origin))
 }
 
 fn report_bug(message: &str) {

@@ -231,3 +231,14 @@ fn a_lock_stays_mutually_exclusive_while_leaders_are_killed() {
     assert_eq!(reader.locks("").expect("it serves"), []);
     cluster.wait_equal();
 }
+
+#[test]
+fn the_command_of_a_lock_inherits_the_settings_file() {
+    let cluster = Cluster::start(1);
+    let file = cluster.path().join("staging.toml").display().to_string();
+    std::fs::write(&file, "").expect("a file");
+    cluster
+        .kvcli(["--config", &file, "lock", "l", "--", "printenv", "KVCLI_CONFIG"])
+        .expect_code(0)
+        .expect_stdout(&[&file]);
+}

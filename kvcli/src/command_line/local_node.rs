@@ -1,8 +1,6 @@
 //! Finds the nodes that the package runs on this machine, for a `kvcli` that has no endpoints.
 
-use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
 
 use cli::{Service, settings_file};
 use toml::de::DeValue;
@@ -11,24 +9,14 @@ use crate::command_line::settings::DEFAULT_ENDPOINTS;
 use crate::command_line::settings_files::SettingsFile;
 use crate::command_line::sources::{Origin, Setting};
 
-/// How long a connection to the default address may take. It is on loopback.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
-
 /// Returns the settings with which a client reaches a node of this machine: the addresses of all of
-/// them, and the certificate of the first. Returns `None` if there is no such node, or if another
-/// one listens at the default address.
+/// them, and the certificate of the first. Returns `None` if there is no such node.
 pub(crate) fn settings() -> Option<SettingsFile> {
     let services = Service::all();
     let first = services.first()?;
     let endpoints: Vec<Option<Setting>> = services.iter().map(endpoint).collect();
     let addresses: Vec<&str> =
         endpoints.iter().map(|one| one.as_ref().map_or(DEFAULT_ENDPOINTS, |it| &it.text)).collect();
-    let default = DEFAULT_ENDPOINTS.parse().expect("it is a socket address");
-    if !addresses.contains(&DEFAULT_ENDPOINTS)
-        && TcpStream::connect_timeout(&default, CONNECT_MAX).is_ok()
-    {
-        return None;
-    }
     let text = addresses.join(",");
     let endpoints = endpoints.into_iter().flatten().next();
     let mut found = Vec::from_iter(endpoints.map(|one| Setting { key: "endpoints", text, ..one }));

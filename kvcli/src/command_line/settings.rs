@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use clerk::internal::{Purpose, adaptive_if_default};
+use clerk::internal::{Purpose, Verdict, adaptive_if_default};
 use clerk::{Namespace, ResumeToken, Timeout, parse_endpoints};
 use cli::words::quote;
 
 use crate::client::shared_clerk::{ClerkGuard, SharedClerk};
 use crate::command_line::settings_files::SettingsFiles;
 use crate::command_line::sources::Chosen;
-use crate::command_line::tls_files::TlsFiles;
+use crate::command_line::tls_files::{TlsArgs, TlsFiles};
 use crate::command_line::{Command, Global, Mode, parse_timeout, uses};
-use crate::failure::Failure;
+use crate::failure::{Failure, request_failure};
 
 pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7117";
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     pub(crate) chosen: Chosen,
     /// The settings files that were read.
     pub(crate) files: SettingsFiles,
+    /// The file of the option `--config`.
+    pub(crate) config: Option<PathBuf>,
     /// The options that select the cluster, which suggested commands must repeat.
     pub(crate) cluster_flags: String,
     pub(crate) namespace: Namespace,
@@ -57,14 +59,7 @@ impl Settings {
         env: impl Fn(&str) -> Option<OsString>,
         files: SettingsFiles,
     ) -> Result<Settings, Failure> {
-        let mut chosen = Chosen::new(&global, env, &files)?;
-        // Other commands must not reach a cluster by a guess, or act with the identity of a node.
-        if matches!(command, Command::Status { .. } | Command::Doctor)
-            && chosen.get("endpoints").is_none()
-            && let Some(node) = files.local_node()
-        {
-            chosen.add_file(&node);
-        }
+        let chosen = Chosen::new(&global, env, &files)?;
         let timeout = chosen.get("timeout");
         let namespace = chosen.get("namespace").filter(|_| uses(command.name(), "namespace"));
         let default_timeout = if matches!(command, Command::Wait { .. }) {
@@ -102,12 +97,8 @@ impl Settings {
             cluster_flags += &format!(" --endpoints {}", quote(endpoints.as_bytes()));
         }
         Ok(Settings {
-            endpoints: match chosen.get("endpoints") {
-                Some(given) => {
-                    given.parse(|text| parse_endpoints(text).map_err(|error| error.to_string()))?
-                }
-                None => vec![DEFAULT_ENDPOINTS.into()],
-            },
+            endpoints: endpoints(&chosen)?,
+            config: global.config,
             cluster_flags,
             namespace_given: namespace.is_some(),
             namespace: namespace.map(|given| Namespace::new(&given.text)).unwrap_or_default(),
@@ -125,6 +116,39 @@ impl Settings {
         })
     }
 
+    /// Turns to the node that the package runs on this machine, if `command` only looks at a
+    /// cluster, has no endpoints, and is not served at the default address. `args` are its options.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`SharedClerk::acquire`], or if the settings of that node are invalid.
+    pub(crate) fn or_local_node(
+        mut self,
+        command: &Command,
+        args: &TlsArgs,
+    ) -> Result<Settings, Failure> {
+        // Other commands must not reach a cluster by a guess, or act with the identity of a node.
+        if matches!(command, Command::Status { .. } | Command::Doctor)
+            && self.chosen.get("endpoints").is_none()
+            && let Some(node) = self.files.local_node()
+            && clerk(&self)?.health().map_err(request_failure)?.verdict == Verdict::Unreachable
+        {
+            self.chosen.add_file(&node);
+            self.endpoints = endpoints(&self.chosen)?;
+            self.tls = TlsFiles::new(args, &self.chosen)?;
+        }
+        Ok(self)
+    }
+
+    /// Makes a `kvcli` that `child` runs read the file of `--config`, too. With the usual files, it
+    /// could reach another cluster.
+    pub(crate) fn pass_config_to(&self, child: &mut std::process::Command) -> std::io::Result<()> {
+        if let Some(file) = &self.config {
+            child.env("KVCLI_CONFIG", std::path::absolute(file)?);
+        }
+        Ok(())
+    }
+
     /// Returns the timeout of each request, which is exact if the user has set it.
     pub(crate) fn request_timeout(&self) -> Timeout {
         if self.timeout_given {
@@ -132,6 +156,13 @@ impl Settings {
         } else {
             adaptive_if_default(self.timeout)
         }
+    }
+}
+
+fn endpoints(chosen: &Chosen) -> Result<Vec<String>, Failure> {
+    match chosen.get("endpoints") {
+        Some(given) => given.parse(|text| parse_endpoints(text).map_err(|error| error.to_string())),
+        None => Ok(vec![DEFAULT_ENDPOINTS.into()]),
     }
 }
 

@@ -213,6 +213,14 @@ mod tests {
     }
 
     #[test]
+    fn the_value_of_an_unknown_setting_is_never_printed() {
+        for line in ["token = kvt_SECRET", "token = 'kvt_SECRET'"] {
+            let error = SettingsFile::parse("f.toml".as_ref(), line.as_bytes()).unwrap_err();
+            assert!(error.contains("unknown setting token") && !error.contains("kvt_"), "{error}");
+        }
+    }
+
+    #[test]
     fn a_mistake_in_a_settings_file_is_named_with_its_line() {
         for (line, expected) in [
             (&b"endpoint = 'a'"[..], "unknown setting endpoint; did you mean endpoints?"),
@@ -220,6 +228,7 @@ mod tests {
             (b"colour = 'a'", "the settings are endpoints, timeout,"),
             (b"endpoints = db1", "write endpoints = \"db1\""),
             (b"endpoints = []", "write it like endpoints = [\"db1:7117\""),
+            (b"endpoints = {}", "write it like endpoints"),
             (b"endpoints = ['a', 1]", "write it like endpoints"),
             (b"endpoints = ['a:x']", "\"a:x\" is not an address"),
             (b"timeout = 5", "write it like timeout = \"5s\""),

@@ -272,10 +272,14 @@ fn problem(overview: &Overview, row: &Row, has_tls: bool) -> Option<Finding> {
                     .to_owned();
             let check =
                 "if it ends at once, see whether its data is damaged: kvnode dump DIR".to_owned();
+            let blocked = format!(
+                "if it runs, see whether a firewall blocks {} and {peer_addr}; {CHECK_ADDRESSES}",
+                row.address
+            );
             // Only a majority can change the members. It may be electing a leader just now.
             let replace =
                 (voters / 2 < up).then(|| format!("if its data or its machine is lost: {replace}"));
-            [start, check].into_iter().chain(replace).collect()
+            [start, check].into_iter().chain(replace).chain([blocked]).collect()
         }
         Problem::NotMember => vec!["stop it, and delete its data directory".to_owned()],
         Problem::OtherLeader => steps(row, &NO_LEADER),

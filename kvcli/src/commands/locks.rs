@@ -179,7 +179,7 @@ impl Holder<'_> {
             &[Order::Grace(self.args.grace), self.deadlines()],
             |command| {
                 command.env("KV_LOCK_TOKEN", self.lock.token().0.to_string());
-                Ok(())
+                self.settings.pass_config_to(command)
             },
         )?;
         let mut warned = None;

@@ -35,6 +35,8 @@ fn doctor_reports_an_unreachable_member_and_a_fast_clock_with_advice() {
             .is_some_and(|step| step.ends_with("kvcli member replace n3 n3=n3:7217")),
         "{found:#}"
     );
+    let blocked = format!("a firewall blocks {} and n3:7217", n3.address);
+    assert!(found[0]["next"][3].as_str().is_some_and(|step| step.contains(&blocked)), "{found:#}");
     assert!(
         found[1]["finding"].as_str().is_some_and(|finding| finding.contains("too fast")),
         "{found:#}"

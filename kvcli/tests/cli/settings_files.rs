@@ -86,3 +86,17 @@ fn errors_name_the_lines_of_the_settings_that_they_may_be_due_to() {
     assert!(unreached.stderr.contains(&format!("endpoints ({place})")), "{unreached:?}");
     assert_eq!(get("tls = 'gone.pem'\noutput = 'json'").expect(2).error()["code"], 2);
 }
+
+#[test]
+fn a_variable_that_overrides_the_endpoints_of_a_named_file_gets_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("staging.toml");
+    std::fs::write(&file, "endpoints = 'staging'").unwrap();
+    let stderr = |variable: &str| {
+        let mut kvcli = program::command();
+        kvcli.env("KVCLI_ENDPOINTS", variable).arg("--config").arg(&file).args(["config", "show"]);
+        run(&mut kvcli).expect(0).stderr
+    };
+    assert!(stderr("live").contains("KVCLI_ENDPOINTS overrides the endpoints in"));
+    assert_eq!(stderr("staging") + &stderr(""), "");
+}

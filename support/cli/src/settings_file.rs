@@ -60,8 +60,14 @@ pub fn parse<T>(
         .map_err(|error| located(line_at(error.valid_up_to()), "this is not text in UTF-8"))?;
     let table = DeTable::parse(text).map_err(|error| {
         let line = line_at(error.span().unwrap_or_default().start);
-        let mistake = match quoted(text.lines().nth(line - 1).unwrap_or_default()) {
-            Some(quoted) => format!("a text needs quotes; write {quoted}"),
+        let mistake = match unquoted(text.lines().nth(line - 1).unwrap_or_default()) {
+            // The value of an unknown key may be a secret, so it must not be repeated.
+            Some((key, value)) => {
+                let source = format!("\"{value}\"");
+                convert(key, &DeValue::String(value.into()), &source)
+                    .err()
+                    .unwrap_or_else(|| format!("a text needs quotes; write {key} = {source}"))
+            }
             None => format!(
                 "{}; a line is KEY = VALUE, and each KEY may appear only once",
                 error.message()
@@ -71,7 +77,7 @@ pub fn parse<T>(
     })?;
     let mut settings = BTreeMap::new();
     let mut mistakes = Vec::new();
-    for (key, at, value) in entries("", table.get_ref()) {
+    for (key, at, value) in entries("", table.get_ref(), text) {
         let line = line_at(at.start);
         match convert(&key, value, &text[at]) {
             Ok(value) => drop(settings.insert(key, Entry { line, value })),
@@ -88,22 +94,26 @@ pub fn parse<T>(
 fn entries<'a>(
     section: &str,
     table: &'a DeTable<'_>,
+    text: &str,
 ) -> Vec<(String, Range<usize>, &'a DeValue<'a>)> {
     let entry = |(key, value): (&'a toml::Spanned<_>, &'a toml::Spanned<DeValue<'a>>)| {
         let key = format!("{section}{}", key.get_ref());
         match value.get_ref() {
-            DeValue::Table(table) => entries(&format!("{key}."), table),
+            // `KEY = {}` has no keys to report, so it counts as a value.
+            DeValue::Table(table) if !table.is_empty() || !text[value.span()].starts_with('{') => {
+                entries(&format!("{key}."), table, text)
+            }
             other => vec![(key, value.span(), other)],
         }
     };
     table.iter().flat_map(entry).collect()
 }
 
-/// Returns `line` with its value in quotes, if missing quotes are its only error.
-fn quoted(line: &str) -> Option<String> {
+/// Returns the key and the value of `line`, if missing quotes are its only error.
+fn unquoted(line: &str) -> Option<(&str, &str)> {
     let (key, value) = line.split_once('=')?;
     let value = value.split('#').next().unwrap_or_default().trim();
     let quoted = format!("{} = \"{value}\"", key.trim());
     (!value.is_empty() && DeTable::parse(line).is_err() && DeTable::parse(&quoted).is_ok())
-        .then_some(quoted)
+        .then_some((key.trim(), value))
 }

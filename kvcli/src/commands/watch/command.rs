@@ -32,6 +32,7 @@ pub(super) fn run(
     let words = ["sh".as_ref(), "-c".as_ref(), command];
     let report =
         signals.wait_for(Supervised::start(&words, &[Order::Grace(GRACE_PERIOD)], |shell| {
+            settings.pass_config_to(shell)?;
             pass_event(event, shell)
         })?)?;
     if let Some(error) = report.error {
