@@ -155,6 +155,18 @@ fn config_check_and_doctor_use_the_files_and_user_of_the_systemd_service() {
 }
 
 #[test]
+fn the_backup_service_ignores_the_settings_file_of_the_system() {
+    if host::lacks("systemd", "the_backup_service_ignores_the_settings_file_of_the_system") {
+        return;
+    }
+    let machine = Machine::with_services();
+    let page = include_str!("../../docs/operate/backup.md");
+    let (_, section) = page.split_once("### Daily backups").expect("a section");
+    let steps = shell_blocks(section).next().expect("commands");
+    machine.run(&format!("touch /etc/kvcli.toml; chmod 600 /etc/kvcli.toml; cd /srv; {steps}"));
+}
+
+#[test]
 fn a_service_with_a_wrong_address_fails_its_start_and_comes_up_once_the_address_appears() {
     if host::lacks(
         "systemd",
