@@ -76,7 +76,7 @@ fn nodes_with_tls_form_a_cluster_although_their_own_names_are_on_loopback() {
         cat n1.log"
     ))
     .expect_code(0)
-    .expect_stdout(&["db1 is 127.0.1.1 on this machine, so the peer port listens on 0.0.0.0:7217"]);
+    .expect_stdout(&["db1 is 127.0.1.1 on this machine, so the peer port listens on [::]:7217"]);
 }
 
 #[test]
@@ -109,6 +109,11 @@ fn config_check_names_each_address_that_cannot_work() {
         return;
     }
     const TLS: &str = "--tls certs/node-n1.pem";
+    const ALIAS: &str = "--tls certs/node-n1.pem --listen-client db2:1";
+    const UNNAMED: &str = "--tls certs/node-n1.pem --listen-client 10.0.0.1:1";
+    const REAL: &str = "--insecure --listen-client 10.0.0.1:1 --listen-peer 10.0.0.1:7217";
+    const WILDCARDS: &str = "--tls certs/node-n1.pem --listen-client 0.0.0.0:1 \
+        --advertise-client db1:1 --listen-peer [::]:7217 --advertise-peer db1:7217";
     // This machine is called `here` and has 10.0.0.1. Each case has the addresses of n1 and n2,
     // further flags, and the exit code with a part of the output.
     let cases = [
@@ -116,9 +121,8 @@ fn config_check_names_each_address_that_cannot_work() {
         ("db1", "far", "", "78 db1 is 127.0.1.1 on this machine, a loopback address"),
         ("db1", "far", "--insecure --tls certs/node-n1.pem", "78 db1 is 127.0.1.1"),
         ("six", "far", TLS, "0 six is ::1 on this machine, so the peer port listens on [::]:7217"),
-        ("db1", "[fd00::2]", TLS, "0 the peer port listens on [::]:7217"),
-        ("db1", "late", TLS, "0 the peer port listens on 0.0.0.0:7217"),
-        ("here", "", TLS, "0 the peer port listens on 0.0.0.0:7217"),
+        ("db1", "late", TLS, "0 the peer port listens on [::]:7217"),
+        ("here", "", TLS, "0 the peer port listens on [::]:7217"),
         ("db1", "", TLS, "0 warning: db1 is 127.0.1.1"),
         ("ip6-localhost", "far", TLS, "78 is a loopback address, so n2 cannot connect"),
         ("127.0.0.1", "far", "", "78 127.0.0.1:7217 is a loopback address, so n2 cannot"),
@@ -135,12 +139,22 @@ fn config_check_names_each_address_that_cannot_work() {
         ("far", "10.0.0.3", TLS, "78 far:7217: 10.0.0.2 is not an address of this machine"),
         ("typo", "far", TLS, "78 cannot resolve typo:7217"),
         ("many", "far", "", "78 anyone who can connect to 10.0.0.1:7217"),
+        ("10.0.0.1", "far", ALIAS, "0 warning: db2 is 127.0.1.2 on this machine, a loopback"),
+        ("10.0.0.1", "far", "--insecure --advertise-client 10.0.0.1:7117", "0 on 127.0.0.1:7117."),
+        ("10.0.0.1", "far", "--insecure --advertise-peer 10.0.0.1:1", "0 leads to 10.0.0.1:1"),
+        ("10.0.0.1", "far", "--insecure --listen-peer 10.0.0.1:1", "0 this node at 10.0.0.1:7217"),
+        ("10.0.0.7", "far", "--insecure --listen-peer 10.0.0.1:7217", "0 this node at 10.0.0.7"),
+        ("10.0.0.1", "far", "--insecure --listen-client 10.0.1.255:1", "0 nobody can connect"),
+        ("db1", "far", UNNAMED, "0 the certificate does not name 10.0.0.1"),
+        // Right addresses get no remark.
+        ("db1", "far", WILDCARDS, "0 only: there is no configuration file"),
+        ("db1", "far", REAL, "0 only: there is no configuration file"),
         // Clusters on one machine get no remark.
         ("db1", "db2", TLS, "0 only: there is no configuration file"),
         ("db1", "10.0.0.1", TLS, "0 only: there is no configuration file"),
     ];
     let mut script = String::from(
-        "ip address add 10.0.0.1/32 dev lo
+        "ip address add 10.0.0.1/32 dev lo; ip address add 10.0.1.1/24 dev lo
         printf '%s\n' '127.0.1.1 db1 here' '127.0.1.2 db2' '::1 six ip6-localhost' \\
             '10.0.0.2 far' '10.0.0.8 many' '10.0.0.1 many' > hosts
         kvnode certs init --cluster n1=db1:7217 > /dev/null; set -f +e",
@@ -190,7 +204,66 @@ fn a_node_stays_on_loopback_if_its_port_is_in_use_at_another_address() {
         cat log",
     )
     .expect_code(0)
-    .expect_stdout(&["other machines cannot connect to here:7117", "listens on 0.0.0.0:7217"]);
+    .expect_stdout(&["other machines cannot connect to here:7117", "listens on [::]:7217"]);
+}
+
+#[test]
+fn a_node_that_may_be_behind_a_proxy_is_only_warned_about_loopback() {
+    if host::lacks("userns", "a_node_that_may_be_behind_a_proxy_is_only_warned_about_loopback") {
+        return;
+    }
+    // A node under another program name stands in for the proxy.
+    run_isolated(
+        "echo 127.0.1.1 here > hosts
+        ln -s $0 proxy; ./proxy dev --listen-client 127.0.0.1:7217 2> /dev/null &
+        kvcli --endpoints 127.0.0.1:7217 wait
+        kvnode certs init --cluster n1=here:7217
+        kvnode config check --data-dir n1 --name n1 --cluster n1=here:7217,n2=10.0.0.2:7217 \
+            --tls certs/node-n1.pem",
+    )
+    .expect_code(0)
+    .expect_stdout(&["warning: here is 127.0.1.1"]);
+}
+
+#[test]
+fn a_node_that_has_moved_to_loopback_is_only_warned() {
+    if host::lacks("userns", "a_node_that_has_moved_to_loopback_is_only_warned") {
+        return;
+    }
+    run_isolated(
+        "kvnode init --data-dir n1 --name n1 --cluster n1=10.0.0.1:7217,n2=10.0.0.2:7217
+        kvnode config check --data-dir n1 --listen-peer 127.0.0.1:7217",
+    )
+    .expect_code(0)
+    .expect_stdout(&["warning: 127.0.0.1:7217 is a loopback address"]);
+}
+
+#[test]
+fn status_asks_the_packaged_node_only_if_the_default_address_does_not_serve() {
+    if host::lacks(
+        "userns",
+        "status_asks_the_packaged_node_only_if_the_default_address_does_not_serve",
+    ) {
+        return;
+    }
+    run_isolated(
+        r#"mount -t tmpfs etc /etc; mount -t tmpfs lib /var/lib
+        unset KVCLI_CONFIG XDG_CONFIG_HOME; export HOME=$PWD
+        mkdir -p /etc/kvnode /var/lib/kvnode; echo 127.0.1.1 here > /etc/hosts
+        kvnode certs init --cluster n1=here:7217
+        kvnode init --data-dir /var/lib/kvnode/n1 --name n1 --cluster n1=here:7217
+        echo "tls = '$PWD/certs/node-n1.pem'" > /etc/kvnode/n1.toml
+        kvnode dev 2> /dev/null & dev=$!
+        kvcli wait; kvcli status
+        kill $dev; wait
+        printf '%s\n' "listen-client = '0.0.0.0:7117'" "advertise-client = 'here:7117'" \
+            >> /etc/kvnode/n1.toml
+        kvnode run --config /etc/kvnode/n1.toml --data-dir /var/lib/kvnode/n1 2> /dev/null &
+        kvcli --endpoints here --tls certs/client-admin.pem wait
+        kvcli status"#,
+    )
+    .expect_code(0)
+    .expect_stdout(&["127.0.0.1:7117", "here:7117"]);
 }
 
 #[test]

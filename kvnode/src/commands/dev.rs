@@ -70,7 +70,7 @@ pub(crate) fn dev(args: &DevArgs) -> Result<(), Failure> {
         listen_http: args.listen_http.clone(),
         ..AddressArgs::for_clients(args.listen_client.clone())
     };
-    let addresses = Addresses { own, others: Vec::new() };
+    let addresses = Addresses::alone(own);
     let tuning =
         Tuning { logging: args.logging.clone(), insecure: args.insecure, ..Tuning::default() };
     check_tuning(&tuning)?;

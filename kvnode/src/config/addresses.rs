@@ -6,11 +6,12 @@
 //! but only if it requires TLS, and unless its cluster is on this machine alone.
 
 use std::cell::OnceCell;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use data::Identity;
+use nix::sys::socket::{getsockopt, sockopt};
 use wire::address::Address;
 
 use crate::config::flags::{AddressArgs, Tuning};
@@ -25,6 +26,10 @@ pub(crate) struct Addresses {
     pub(crate) own: AddressArgs,
     /// The names and peer addresses of the other members, as of the node's first start.
     pub(crate) others: Vec<(String, Address)>,
+    /// The node's own address in that list of members.
+    listed: Option<Address>,
+    /// Whether the node has moved since its first start, so that the others may have, too.
+    has_moved: bool,
 }
 
 /// Whom a port serves. It is displayed as in the names of its flags.
@@ -65,15 +70,23 @@ pub(crate) enum Severity {
 }
 
 impl Addresses {
+    /// Returns the addresses of a node that knows no other members.
+    pub(crate) fn alone(own: AddressArgs) -> Addresses {
+        Addresses { own, others: Vec::new(), listed: None, has_moved: false }
+    }
+
     /// Combines the settings of the node `name` with a list of members, which may include it.
     pub(crate) fn new(args: &AddressArgs, name: &str, members: &[(String, Address)]) -> Addresses {
         let listed = members.iter().find(|(member, _)| member == name);
-        let listen_peer = args.listen_peer.as_ref().or(listed.map(|(_, address)| address)).cloned();
+        let listed = listed.map(|(_, address)| address.clone());
+        let listen_peer = args.listen_peer.clone().or_else(|| listed.clone());
         let others = members.iter().filter(|(member, _)| member != name).cloned();
         let moved = args.peer.iter().map(|address| (address.host(), address.clone()));
         Addresses {
             own: AddressArgs { listen_peer, ..args.clone() },
             others: others.chain(moved).collect(),
+            listed,
+            has_moved: false,
         }
     }
 
@@ -86,7 +99,20 @@ impl Addresses {
             .filter(|member| member.id == identity.node || member.name != identity.name)
             .filter_map(|member| Some((member.name.clone(), member.peer_addr.parse().ok()?)))
             .collect();
-        Addresses::new(args, &identity.name, &members)
+        let addresses = Addresses::new(args, &identity.name, &members);
+        let has_moved = addresses.announced_to_peers() != addresses.listed.as_ref();
+        Addresses { has_moved, ..addresses }
+    }
+
+    fn announced_to_peers(&self) -> Option<&Address> {
+        self.own.advertise_peer.as_ref().or(self.own.listen_peer.as_ref())
+    }
+
+    /// Returns whether others know this node by the host of `address`. Any other name on loopback
+    /// may be there on purpose.
+    fn is_own_name(&self, address: &Address) -> bool {
+        let is_same_host = |listed: &Address| listed.host().eq_ignore_ascii_case(&address.host());
+        is_host_name(address) || self.listed.as_ref().is_some_and(is_same_host)
     }
 
     /// Returns the settings of each port that the node has.
@@ -132,6 +158,7 @@ impl PortSettings<'_> {
 pub(crate) struct Planner<'a> {
     addresses: &'a Addresses,
     requires_tls: bool,
+    tls_files: Option<tls::Files>,
     /// Looked up only if an address turns out to be on loopback.
     layout: OnceCell<Layout>,
 }
@@ -142,13 +169,23 @@ pub(crate) struct Plan {
     pub(crate) socket: SocketAddr,
     /// The result of the lookup, which differs from `socket` if that stands for all addresses.
     found: SocketAddr,
+    /// Whether another process has the port at another address.
+    is_narrowed: bool,
 }
 
 impl Plan {
     /// Returns the plan to fall back on if the port is in use at another address, for example by a
     /// proxy that forwards to this node. Returns `None` if there is none.
     pub(crate) fn narrowed(&self) -> Option<Plan> {
-        (self.socket != self.found).then_some(Plan { socket: self.found, found: self.found })
+        let narrowed = Plan { socket: self.found, found: self.found, is_narrowed: true };
+        (self.socket != self.found).then_some(narrowed)
+    }
+
+    /// Returns whether connections to `target`, which is on this machine, arrive at the socket.
+    fn accepts(&self, target: &SocketAddr) -> bool {
+        let own = self.socket;
+        let covers_it = own.ip().is_unspecified() && (own.is_ipv6() || target.is_ipv4());
+        own.port() == target.port() && (covers_it || own.ip() == target.ip())
     }
 }
 
@@ -159,13 +196,13 @@ struct Layout {
     elsewhere: Option<String>,
     has_local: bool,
     has_unresolved: bool,
-    has_ipv6: bool,
 }
 
 impl<'a> Planner<'a> {
     pub(crate) fn new(addresses: &'a Addresses, tuning: &Tuning) -> Planner<'a> {
         let requires_tls = matches!(tuning.tls.files(), Ok(Some(_))) && !tuning.insecure;
-        Planner { addresses, requires_tls, layout: OnceCell::new() }
+        let tls_files = tuning.tls.files().ok().flatten();
+        Planner { addresses, requires_tls, tls_files, layout: OnceCell::new() }
     }
 
     /// Chooses the socket of a port. This machine may lack its address. Fails with a message if the
@@ -177,17 +214,13 @@ impl<'a> Planner<'a> {
         // The first address decides whether other machines can connect.
         let mut alike = all.iter().copied().filter(|one| is_loopback(one) == is_loopback(&all[0]));
         let found = alike.find(is_of_this_machine).unwrap_or(all[0]);
-        let is_misleading = is_loopback(&found) && !means_loopback(port.listen);
+        let is_misleading = is_loopback(&found)
+            && !means_loopback(port.listen)
+            && self.addresses.is_own_name(port.listen);
         if !(is_misleading && self.requires_tls && self.is_for_other_machines(port.listen, &all)) {
-            return Ok(Plan { socket: found, found });
+            return Ok(Plan { socket: found, found, is_narrowed: false });
         }
-        // A socket for all IPv6 addresses accepts IPv4, too.
-        let has_ipv6 = self.layout().has_ipv6 || all.iter().any(SocketAddr::is_ipv6);
-        let socket = match has_ipv6 && UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok() {
-            true => (Ipv6Addr::UNSPECIFIED, found.port()).into(),
-            false => (Ipv4Addr::UNSPECIFIED, found.port()).into(),
-        };
-        Ok(Plan { socket, found })
+        Ok(Plan { socket: (all_addresses(), found.port()).into(), found, is_narrowed: false })
     }
 
     /// Returns whether other machines are meant to connect to a `name` that is on loopback here.
@@ -206,13 +239,30 @@ impl<'a> Planner<'a> {
     /// Returns what the operator should know about a port with this plan.
     pub(crate) fn remarks(&self, port: PortSettings<'_>, plan: &Plan) -> Vec<Remark> {
         let advertised = port.advertise.and_then(|address| self.on_advertised(port, address, plan));
-        self.on_listened(port, plan).into_iter().chain(advertised).collect()
+        let for_kind = match port.kind {
+            PortKind::Peer => self.on_listed(port, plan),
+            PortKind::Client => self.on_certificate(port),
+            PortKind::Http => None,
+        };
+        // The other members may have moved here, and the other process may be a proxy.
+        let is_unsure = self.addresses.has_moved || plan.is_narrowed;
+        let worst = if is_unsure { Severity::Doubtful } else { Severity::CutOff };
+        let remarks = [self.on_listened(port, plan), advertised, for_kind].into_iter().flatten();
+        remarks.map(|remark| Remark { severity: remark.severity.min(worst), ..remark }).collect()
     }
 
     fn on_listened(&self, port: PortSettings<'_>, plan: &Plan) -> Option<Remark> {
         let PortSettings { kind, listen, advertise } = port;
         if !is_loopback(&plan.found) {
-            return None;
+            // The kernel lets a node listen on a broadcast address, and may allow any other.
+            let is_usable = plan.found.ip().is_unspecified() || is_of_this_machine(&plan.found);
+            let text = format!(
+                "{} is not an address of this machine, so nobody can connect to {listen}. Correct \
+                 {}",
+                plan.found.ip(),
+                port.flags()
+            );
+            return (!is_usable).then_some(Remark { severity: Severity::Doubtful, text });
         }
         if means_loopback(listen) {
             return advertise.is_none().then(|| self.on_loopback(kind, listen, &port.flags()))?;
@@ -228,9 +278,9 @@ impl<'a> Planner<'a> {
             // A proxy may forward from the advertised address.
             Some(_) if advertise.is_some_and(|other| other != listen) => Severity::Doubtful,
             Some(_) if kind == PortKind::Peer => Severity::CutOff,
-            Some(_) => Severity::Faulty,
+            Some(_) if self.addresses.is_own_name(listen) => Severity::Faulty,
             None if layout.has_local && !is_host_name(listen) => return None,
-            None => Severity::Doubtful,
+            _ => Severity::Doubtful,
         };
         let text = format!(
             "{meaning}, a loopback address, so other machines cannot connect to {listen}. Give \
@@ -249,9 +299,6 @@ impl<'a> Planner<'a> {
         if means_loopback(address) {
             return self.on_loopback(port.kind, address, &flag);
         }
-        let is_listened_on = |one: &SocketAddr| {
-            plan.socket.ip().is_unspecified() || plan.socket.ip() == one.ip() || !is_loopback(one)
-        };
         let text = match look_up_briefly([address]).remove(0)? {
             Err(error) => format!("{flag}: {error}"),
             Ok(all) if !all.iter().any(|one| is_loopback(one) || is_of_this_machine(one)) => {
@@ -261,16 +308,48 @@ impl<'a> Planner<'a> {
                 );
                 return Some(Remark { severity: Severity::Info, text });
             }
-            Ok(all) if all.iter().any(is_listened_on) => return None,
+            Ok(all) if all.iter().any(|one| plan.accepts(one)) => return None,
             Ok(all) => format!(
-                "{flag}: {} is {} on this machine, but the node listens on {}, so programs on this \
-                 machine cannot connect to {address}. Correct that name in /etc/hosts",
-                address.host(),
-                all[0].ip(),
-                plan.socket
+                "{flag}: {address} leads to {} on this machine, but the node listens on {}. Unless \
+                 a proxy forwards to it, correct {flag}, --listen-{} or /etc/hosts",
+                all[0], plan.socket, port.kind
             ),
         };
         Some(Remark { severity: Severity::Doubtful, text })
+    }
+
+    /// Returns a remark if the node does not listen for peers where the list of members says.
+    fn on_listed(&self, port: PortSettings<'_>, plan: &Plan) -> Option<Remark> {
+        let is_other = |listed: &&Address| port.advertise.is_none() && *listed != port.listen;
+        let listed = self.addresses.listed.as_ref().filter(is_other)?;
+        let all = look_up_briefly([listed]).remove(0)?.ok()?;
+        // To other machines, a name on loopback may stand for the address that is listened on.
+        let may_be_right = |one: &SocketAddr| {
+            is_loopback(one) && !means_loopback(listed) && one.port() == plan.socket.port()
+        };
+        let text = format!(
+            "--cluster has this node at {listed}, but it listens for peers on {}. Unless it has \
+             moved, correct {}",
+            plan.socket,
+            port.flags()
+        );
+        let is_right = all.iter().any(|one| plan.accepts(one) || may_be_right(one));
+        (!is_right).then_some(Remark { severity: Severity::Doubtful, text })
+    }
+
+    /// Returns a remark if clients would refuse the node's certificate at its address for them.
+    fn on_certificate(&self, port: PortSettings<'_>) -> Option<Remark> {
+        let address = port.advertise.unwrap_or(port.listen);
+        if means_loopback(address) || address.is_wildcard() {
+            return None;
+        }
+        let (node, _) = tls::Node::load(self.tls_files.as_ref()?, None).ok()?;
+        let host = address.host();
+        let text = format!(
+            "the certificate does not name {host}, so clients refuse this node at {address}. Issue \
+             it with all of its hosts: kvnode certs node NAME {host} ..."
+        );
+        (!node.is_for_host(&host)).then_some(Remark { severity: Severity::Doubtful, text })
     }
 
     /// Returns the remark about an `address` such as 127.0.0.1 that is announced to others. It is
@@ -293,8 +372,8 @@ impl<'a> Planner<'a> {
 
     /// Returns remarks about the addresses of the other members.
     pub(crate) fn remarks_on_others(&self) -> Vec<Remark> {
-        let Addresses { own, others } = self.addresses;
-        let own = own.advertise_peer.as_ref().or(own.listen_peer.as_ref());
+        let others = &self.addresses.others;
+        let own = self.addresses.announced_to_peers();
         let own_found = look_up_briefly(own).pop().flatten().and_then(Result::ok);
         let is_spread = self.layout().elsewhere.is_some()
             || own_found.is_some_and(|all| !all.iter().any(is_loopback));
@@ -329,7 +408,6 @@ impl<'a> Planner<'a> {
                     layout.has_unresolved = true;
                     continue;
                 };
-                layout.has_ipv6 |= all.iter().any(SocketAddr::is_ipv6);
                 if all.iter().any(|one| is_loopback(one) || is_of_this_machine(one)) {
                     layout.has_local = true;
                 } else {
@@ -365,6 +443,14 @@ fn look_up_briefly<'a>(
         outcomes[index] = Some(outcome);
     }
     outcomes
+}
+
+/// Returns the address that stands for all addresses of this machine. It includes IPv6 if possible,
+/// because the names of the other members may not resolve yet.
+fn all_addresses() -> IpAddr {
+    let is_dual_stack = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))
+        .is_ok_and(|socket| getsockopt(&socket, sockopt::Ipv6V6Only) == Ok(false));
+    if is_dual_stack { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
 fn is_loopback(socket: &SocketAddr) -> bool {

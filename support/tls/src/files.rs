@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rustls::client::danger::ServerCertVerifier as _;
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
@@ -292,6 +292,13 @@ impl Node {
     /// Whether a revocation list names one of these certificates.
     pub fn revokes(&self, chain: &[CertificateDer<'_>]) -> bool {
         chain.iter().any(|der| self.loaded.trust.revoked.contains(der))
+    }
+
+    /// Whether the node's own certificate names `host`.
+    pub fn is_for_host(&self, host: &str) -> bool {
+        let own = self.loaded.own.as_ref().expect("a node has a certificate");
+        let leaf = ParsedCertificate::try_from(&own.cert[0]).expect("loading has checked it");
+        server_name(host).is_ok_and(|name| verify_server_name(&leaf, &name).is_ok())
     }
 
     /// Returns when the node's own certificate expires, in seconds since 1970.

@@ -230,8 +230,9 @@ pub(crate) fn join_anew(
     let signals =
         Signals::block(OnHangup::Reload).or_exit(Exit::Internal, || "cannot block signals")?;
     let address = address.parse().map_err(|error| Exit::Internal.with_message(error))?;
-    let addresses =
-        Addresses { own: args.addresses.clone(), others: vec![(member.clone(), address)] };
+    let mut addresses = Addresses::of(&args.addresses, identity);
+    addresses.own = args.addresses.clone();
+    addresses.others = vec![(member.clone(), address)];
     let until_gone = |survey: &Survey<'_>| {
         survey.occupied.clone().map_or(ControlFlow::Break(()), ControlFlow::Continue)
     };
