@@ -2,7 +2,7 @@
 //! simulated machine with its own systemd.
 
 use tests::host;
-use tests::machine::{Machine, operate_md, shell_blocks};
+use tests::machine::{Machine, blocks_under, operate_md, shell_blocks};
 use tests::wait::{WAIT_MAX, wait_for, wait_until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -161,8 +161,7 @@ fn the_backup_service_ignores_the_settings_file_of_the_system() {
     }
     let machine = Machine::with_services();
     let page = include_str!("../../docs/operate/backup.md");
-    let (_, section) = page.split_once("### Daily backups").expect("a section");
-    let steps = shell_blocks(section).next().expect("commands");
+    let steps = blocks_under(page, "Daily backups")[0];
     machine.run(&format!("touch /etc/kvcli.toml; chmod 600 /etc/kvcli.toml; cd /srv; {steps}"));
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tests::machine::shell_blocks;
+use tests::machine::blocks_under;
 use tests::{CommandOutput, host, programs};
 
 use crate::tls::Secure;
@@ -122,8 +122,7 @@ fn the_documented_revocation_covers_a_certificate_that_was_renewed_since() {
     secure.shell("cp client-app.pem stolen.pem");
     secure.certs(["renew"]);
     let page = include_str!("../../docs/operate/security.md");
-    let (_, section) = page.split_once("## Revoking a certificate").expect("a section");
-    let steps = shell_blocks(section).next().expect("commands");
+    let steps = blocks_under(page, "Revoking a certificate")[0];
     let kvnode = programs::kvnode();
     secure.shell(&format!("kvnode() {{ '{}' \"$@\"; }}; cd ..; {steps}", kvnode.display()));
     secure.start();
