@@ -45,7 +45,7 @@ fn the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time() {
     site.follow("Set up a cluster");
     assert_eq!(site.run("kvcli get greeting"), "hello");
     site.run("kvnode certs client stranger");
-    site.expect_failure("kvcli --tls certs/client-stranger.pem get greeting", &["stranger"]);
+    site.expect_failure("kvcli --tls certs/client-stranger.pem get greeting", &["not a user"]);
 
     // The first line of a key is the same for all keys, and the second is not.
     let secret = |file: &str| site.run(&format!("sed -n 3p certs/{file}.key"));
