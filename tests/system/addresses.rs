@@ -10,6 +10,7 @@ use tests::{Cluster, CommandOutput, host, programs, unique};
 fn run_isolated(script: &str) -> CommandOutput {
     const PREPARE: &str = r#"
         PATH=${0%/*}:$PATH
+        export TMPDIR=$PWD
         ip link set lo up
         hostname here
         touch hosts; mount --bind hosts /etc/hosts
