@@ -606,7 +606,8 @@ impl Server {
             return;
         };
         let state = ConnectionState::Dialled { peer, purpose, connected: false };
-        let dialled = mio::net::TcpStream::connect(socket)
+        let own = self.listeners[PEER_LISTENER.0].address.ip();
+        let dialled = links::dial::connect(own, socket)
             .and_then(|stream| self.dialled(stream, peer))
             .and_then(|stream| {
                 self.network.add(Connection::new(

@@ -1,8 +1,9 @@
 //! The outgoing connections to all peers, three to each: what is due, and when to log that a peer
 //! is lost or back.
 
-pub(crate) mod bootstrap;
-pub(crate) mod resolver; // name lookups // the addresses of `--peer`
+pub(crate) mod bootstrap; // the addresses of `--peer`
+pub(crate) mod dial; // the source address of a connection
+pub(crate) mod resolver; // name lookups
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
