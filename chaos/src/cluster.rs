@@ -1,88 +1,135 @@
-//! A cluster of real nodes on its own hosts, and the faults in it.
+//! A cluster of real nodes, and the faults in it.
 //!
 //! ```text
-//! let mut cluster = Cluster::start(options, None)?;    // before a second thread starts
+//! let mut cluster = Cluster::start(options, None)?;    // or Cluster::attach
 //! cluster.wait_healthy(limit)?;
-//! let id = cluster.inject(&Fault::parse(&["pause", "leader"])?, None)?;
+//! let injected = cluster.inject(&Fault::parse(&["pause", "leader"])?, Until::Healed)?;
 //! cluster.turn()?;                                     // every few milliseconds
-//! let effect = cluster.heal(id)?;
+//! let healed = cluster.heal(injected.id)?;
 //! ```
 //!
-//! A client's thread calls `cluster.network().hosts()[i].network.enter()` first: its sockets are
-//! then those of that host.
+//! A [`Cluster`] chooses the targets of a fault, keeps the list of active faults, and knows which
+//! hosts still reach each other. Only the way to reach a host differs between a cluster that chaos
+//! has started and one that somebody has deployed, and that is behind the trait [`Hosts`].
 
-mod active; // active faults
+pub(crate) mod active; // active faults
 pub(crate) mod conditions; // what the active faults leave of the cluster
-mod damage; // damage that can be undone
-pub(crate) mod files; // damage to a node's files
+pub(crate) mod deployed; // hosts that chaos reaches through a command such as ssh
 pub(crate) mod health; // readiness and the leader, for every system
+pub(crate) mod local; // hosts that are namespaces on this machine
 pub(crate) mod lock; // the lock on the directory
-pub(crate) mod node; // one process
-mod operator; // transfers of leadership, and members that leave and return
 mod record; // faults.jsonl
-mod recover; // a new cluster of one node
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use active::ActiveFault;
-use clerk::Options as ClerkOptions;
-use clerk::internal::{Driver, Overview, Verdict};
-use cli::words::quote;
+use clerk::internal::{Overview, Verdict};
 use fastrand::Rng;
+use serde::Serialize;
 
-use self::conditions::{Connectivity, Slowdown};
-use self::health::{HEALTHY, Health, Job, Monitor, Runner};
-use self::lock::Lock;
-use self::node::Node;
+use self::active::{ActiveFault, Until};
+use self::conditions::Connectivity;
+use self::deployed::Deployed;
+use self::health::{HEALTHY, Health, Monitor, cannot_ask};
+use self::local::Local;
 use self::record::Record;
 use crate::exit::{Exit, Failure};
-use crate::fault::target::Topology;
-use crate::host::network::{Backend, Network};
-use crate::host::processes::Processes;
-use crate::host::{namespaces, programs, tun};
-use crate::journal::{Journal, Undo, pending_steps};
-use crate::system::{DeployedNode, Deployment, System};
+use crate::fault::Fault;
+use crate::fault::aim::Change;
+use crate::fault::effect::Effect;
+use crate::fault::target::Layout;
+use crate::host::network::Backend;
+use crate::system::System;
 
-/// The timeout of a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long a fault aimed at a leader waits for one.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// How long to wait for the lock on the cluster's directory, which a killed `chaos` may still hold.
-const LOCK_WAIT: Duration = Duration::from_secs(5);
-/// The name of the file that holds the id of the chaos process that owns the cluster.
-pub(crate) const PID: &str = "pid";
-/// The name of a marker file, which exists once the `setup` command of the system under test has
-/// succeeded for the present data.
-const SETUP_DONE: &str = "setup-done";
-/// The pause between two checks while chaos waits for a condition, such as an elected leader.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The pause between two checks of a condition if each check starts shell commands, as for systems
-/// other than kvraft.
-pub(crate) const COMMAND_INTERVAL: Duration = Duration::from_millis(250);
-
-/// A cluster of real nodes, with its network and its active faults. None of them outlives this
-/// process.
+/// A cluster of real nodes with its active faults.
 pub(crate) struct Cluster {
-    network: Network,
-    processes: Processes,
-    nodes: Vec<Node>,
-    /// The member list, in the format of `kvnode init --cluster`.
-    members: String,
+    hosts: AnyHosts,
+    layout: Layout,
     monitor: Monitor,
+    /// Whether faults are refused that would leave clients without a majority.
+    keeps_majority: bool,
     active: Vec<ActiveFault>,
     connectivity: Vec<Connectivity>,
-    /// The latency that active faults add, which extends every timeout for the nodes.
-    slowdown: Slowdown,
     last_id: u64,
-    journal: Journal,
-    record: Record,
+    record: Option<Record>,
     random: Rng,
-    options: Options,
-    _marked: ProcessMarkGuard,
-    _lock: Lock,
+}
+
+/// The machines of a cluster, on which faults are made and undone. A fault is known by its number.
+trait Hosts {
+    /// Fails if these hosts do not support the fault.
+    fn check(&self, fault: &Fault) -> Result<(), Failure>;
+
+    /// Makes the change of a fault. After an error, `end` undoes the part that was made.
+    fn begin(&mut self, order: &Order<'_>) -> Result<(), Failure>;
+
+    /// Returns whether the fault has left anything to undo, which a restart has not.
+    fn is_in_force(&self, id: u64) -> bool;
+
+    /// Returns whether the fault affects the processes or files of this host.
+    fn holds(&self, id: u64, host: usize) -> bool;
+
+    /// Returns the fault's effect so far.
+    fn effect(&mut self, id: u64) -> Result<Effect, Failure>;
+
+    /// Undoes the fault, and returns its whole effect. After an error it can be called again.
+    fn end(&mut self, id: u64) -> Result<Effect, Failure>;
+
+    /// Does the work that is due, and notices nodes or hosts that have gone.
+    fn turn(&mut self) -> Result<(), Failure>;
+
+    /// Fails with `Exit::Late` if a node has exited without a fault.
+    fn check_running(&mut self) -> Result<(), Failure>;
+
+    /// Describes the process of each node.
+    fn node_states(&mut self) -> Vec<NodeState>;
+}
+
+enum AnyHosts {
+    Local(Box<Local>),
+    Deployed(Box<Deployed>),
+}
+
+impl AnyHosts {
+    fn get(&self) -> &dyn Hosts {
+        match self {
+            AnyHosts::Local(local) => &**local,
+            AnyHosts::Deployed(deployed) => &**deployed,
+        }
+    }
+
+    fn get_mut(&mut self) -> &mut dyn Hosts {
+        match self {
+            AnyHosts::Local(local) => &mut **local,
+            AnyHosts::Deployed(deployed) => &mut **deployed,
+        }
+    }
+}
+
+/// A fault as the hosts get it.
+struct Order<'a> {
+    id: u64,
+    /// The fault as it was requested, such as `pause leader`.
+    fault: &'a str,
+    targets: &'a [String],
+    change: &'a Change,
+    until: Until,
+}
+
+/// The process of a node and its addresses, as `chaos status` shows them.
+#[derive(Default, Serialize)]
+pub(crate) struct NodeState {
+    /// One word for the state of the process, such as `running` or `paused`.
+    pub(crate) process: String,
+    /// How the process has exited, if it did so without a fault.
+    ended: Option<String>,
+    pid: Option<u32>,
+    address: String,
+    peer_addr: Option<String>,
+    http_addr: Option<String>,
+    log: Option<PathBuf>,
+    data: Option<PathBuf>,
 }
 
 /// The result of comparing nodes that have applied the same log entries.
@@ -91,193 +138,106 @@ pub(crate) struct Converged {
     pub(crate) differ: Option<String>,
 }
 
-/// A guard for the entry of the undo journal that tells `chaos clean` to kill the cluster's
-/// processes. Dropping it marks the entry as finished, because those processes exit together with
-/// this one.
-struct ProcessMarkGuard {
-    dir: PathBuf,
-    step: u64,
-}
-
-impl Drop for ProcessMarkGuard {
-    fn drop(&mut self) {
-        // If this fails, `chaos clean` only looks for processes that no longer exist.
-        let _ = Journal::open(&self.dir).and_then(|mut journal| journal.end(self.step));
-    }
-}
-
 impl Cluster {
-    /// Moves this process into namespaces of its own, and starts everything there. Nodes may still
-    /// be electing when this returns.
+    /// Moves this process into namespaces of its own, and starts a cluster there, which ends with
+    /// this process. Nodes may still be electing when this returns. Without a `system` they are
+    /// kvraft's.
     ///
     /// It must be called while the process has one thread.
-    ///
-    /// Without a `system` the nodes are kvraft's.
     ///
     /// # Errors
     ///
     /// The directory is in use or needs `chaos clean`, this host cannot create namespaces, or a
     /// node cannot be initialised or started.
-    pub(crate) fn start(mut options: Options, system: Option<System>) -> Result<Cluster, Failure> {
-        let kvnode = match system {
-            None => programs::given_or_ours(options.kvnode.as_deref(), "kvnode")?,
-            Some(_) => PathBuf::new(),
-        };
-        options.dir = programs::absolute(&options.dir)?;
-        programs::text(&options.dir)?;
-        let io = |doing: &'static str| {
-            move |error: std::io::Error| Exit::Io.with_message(format!("cannot {doing}: {error}"))
-        };
-        let shown = quote(options.dir.as_os_str().as_encoded_bytes());
-        let in_use = || {
-            Exit::Usage.with_message(format!(
-                "{shown} is in use: `chaos down --dir {shown}` stops the cluster there"
-            ))
-        };
-        let lock =
-            lock::take(&options.dir, LOCK_WAIT).map_err(io("take the lock"))?.ok_or_else(in_use)?;
-        if !pending_steps(&options.dir).map_err(io("read the undo journal"))?.is_empty() {
-            return Err(Exit::Usage.with_message(format!(
-                "the cluster in {shown} was killed: run `chaos clean --dir {shown}` first"
-            )));
-        }
-        // First of all: `chaos clean` removes a cluster's files only from a directory whose journal
-        // mentions a cluster.
-        let mut journal = Journal::open(&options.dir).map_err(io("write the undo journal"))?;
-        let mark = format!("{:016x}", Rng::new().u64(..));
-        let step =
-            journal.begin(Undo::EndMarked(mark.clone())).map_err(io("write the undo journal"))?;
-        let marked = ProcessMarkGuard { dir: options.dir.clone(), step };
-        std::fs::write(options.dir.join(PID), format!("{}\n", std::process::id()))
-            .map_err(io("write the pid file"))?;
-        let record = Record::open(&options.dir, options.epoch).map_err(io("write faults.jsonl"))?;
-
-        let backend = options.backend.unwrap_or_else(best_backend);
-        namespaces::enter()?;
-        let processes = Processes::begin(&mark)?;
-        let network = Network::make(options.nodes, options.clients, backend, options.seed)?;
-        let hosts = &network.hosts()[..options.nodes];
-        let launcher::Cluster { nodes, members, .. } =
-            launcher::Cluster::new(&kvnode, &options.dir, hosts.iter().map(Node::addresses));
-        let mut nodes: Vec<Node> = nodes
-            .into_iter()
-            .zip(hosts)
-            .map(|(node, host)| Node::new(node, host, &options, &mark))
-            .collect();
-        if options.adjustable_clocks {
-            nodes.iter_mut().try_for_each(|node| node.set_clock_offset(0))?;
-        }
-        let slowdown = Slowdown::default();
-        let monitor = if let Some(system) = system {
-            let addresses = hosts
-                .iter()
-                .map(|host| DeployedNode { name: host.name.clone(), address: host.address })
-                .collect();
-            let deployment =
-                Arc::new(Deployment { system, nodes: addresses, dir: options.dir.clone(), mark });
-            for (at, node) in nodes.iter_mut().enumerate() {
-                node.deploy(&deployment, at);
-            }
-            Monitor::Other(Runner { deployment, processes: processes.clone() })
-        } else {
-            Monitor::Kvraft {
-                endpoints: nodes.iter().map(|node| node.client_addr.clone()).collect(),
-                slowdown: slowdown.clone(),
-            }
-        };
-        let random = Rng::with_seed(options.seed);
-        let mut cluster = Cluster {
-            network,
-            processes,
-            nodes,
-            members,
-            monitor,
-            active: Vec::new(),
-            connectivity: Vec::new(),
-            slowdown,
-            last_id: 0,
-            journal,
-            record,
-            random,
-            options,
-            _marked: marked,
-            _lock: lock,
-        };
-        cluster.init()?;
-        for at in 0..cluster.nodes.len() {
-            cluster.start_node(at)?;
-        }
+    pub(crate) fn start(
+        options: local::Options,
+        system: Option<System>,
+    ) -> Result<Cluster, Failure> {
+        let layout = Layout::numbered(options.nodes, options.clients);
+        let local = Local::start(options.clone(), system)?;
+        let monitor = local.monitor().clone();
+        let hosts = AnyHosts::Local(Box::new(local));
+        let mut cluster = Cluster::new(hosts, layout, monitor, options.seed);
+        cluster.record_in(&options.dir, options.epoch)?;
         Ok(cluster)
     }
 
-    /// Returns the cluster's network. Its hosts are the nodes, then the clients, then chaos itself.
-    pub(crate) fn network(&self) -> &Network {
-        &self.network
+    /// Takes charge of a deployed cluster, and of the faults that its hosts have. Unless
+    /// `allows_outage` is set, it refuses faults that would take the majority away.
+    pub(crate) fn attach(mut deployed: Deployed, allows_outage: bool, seed: u64) -> Cluster {
+        let layout = deployed.layout();
+        let monitor = deployed.monitor();
+        let active = deployed.adopt_faults();
+        let last_id = active.iter().map(|active| active.id).max().unwrap_or(0);
+        let cluster = Cluster::new(AnyHosts::Deployed(Box::new(deployed)), layout, monitor, seed);
+        Cluster { keeps_majority: !allows_outage, active, last_id, ..cluster }
     }
 
-    /// Returns the nodes, `n1` first.
-    pub(crate) fn nodes(&self) -> &[Node] {
-        &self.nodes
+    fn new(hosts: AnyHosts, layout: Layout, monitor: Monitor, seed: u64) -> Cluster {
+        Cluster {
+            hosts,
+            layout,
+            monitor,
+            keeps_majority: false,
+            active: Vec::new(),
+            connectivity: Vec::new(),
+            last_id: 0,
+            record: None,
+            random: Rng::with_seed(seed),
+        }
     }
 
-    /// Returns the id of the first process in the cluster's pid namespace.
-    pub(crate) fn holder(&self) -> u32 {
-        self.processes.holder()
+    /// Writes all further faults to `faults.jsonl` in `dir`, with times that count from `epoch`.
+    pub(crate) fn record_in(&mut self, dir: &Path, epoch: Instant) -> Result<(), Failure> {
+        let cannot = |error| Exit::Io.with_message(format!("cannot write faults.jsonl: {error}"));
+        self.record = Some(Record::open(dir, epoch).map_err(cannot)?);
+        Ok(())
     }
 
-    /// Returns the value of the environment variable that identifies the cluster's processes.
-    pub(crate) fn mark(&self) -> &str {
-        self.processes.mark()
+    /// Returns the hosts of a cluster that chaos has started.
+    pub(crate) fn local(&self) -> Option<&Local> {
+        if let AnyHosts::Local(local) = &self.hosts { Some(local) } else { None }
     }
 
-    /// Returns the nodes' client addresses, separated by commas as for `kvcli --endpoints`.
-    pub(crate) fn endpoints(&self) -> String {
-        self.nodes.iter().map(|node| node.client_addr.as_str()).collect::<Vec<_>>().join(",")
+    /// Returns the hosts of a deployed cluster.
+    pub(crate) fn deployed(&mut self) -> Option<&mut Deployed> {
+        if let AnyHosts::Deployed(deployed) = &mut self.hosts { Some(deployed) } else { None }
     }
 
-    /// Returns the status of every node, requested from the virtual host of chaos itself.
-    pub(crate) fn overview(&self) -> Result<Overview, Failure> {
-        self.clerk()?.overview().map_err(cannot_ask)
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     pub(crate) fn monitor(&self) -> &Monitor {
         &self.monitor
     }
 
-    /// Returns the runner of the shell commands that control the system under test (`--system`), or
-    /// `None` if kvraft is tested.
-    pub(crate) fn runner(&self) -> Option<&Runner> {
-        if let Monitor::Other(runner) = &self.monitor { Some(runner) } else { None }
+    /// Returns the mechanism of network faults.
+    pub(crate) fn backend(&self) -> Backend {
+        self.local().map_or(Backend::Iptables, |local| local.network().backend())
+    }
+
+    /// Returns every change of connectivity since the cluster started, the oldest first.
+    pub(crate) fn connectivity(&self) -> &[Connectivity] {
+        &self.connectivity
+    }
+
+    /// Describes the process of each node.
+    pub(crate) fn node_states(&mut self) -> Vec<NodeState> {
+        self.hosts.get_mut().node_states()
     }
 
     /// Keeps the cluster from raising its feature level, which says what operations and formats it
     /// may use. Nodes that run an older `kvnode` can then always take part.
     pub(crate) fn pin_level(&self) -> Result<(), Failure> {
         let pin = || {
-            let level = self
-                .overview()?
-                .rows
-                .iter()
-                .filter_map(|row| row.status())
-                .map(|status| status.level.level)
-                .max();
-            self.clerk()?.pin_level(level).map(drop).map_err(cannot_ask)
+            let overview = self.monitor.overview()?;
+            let statuses = overview.rows.iter().filter_map(|row| row.status());
+            let level = statuses.map(|status| status.level.level).max();
+            self.monitor.driver()?.pin_level(level).map(drop).map_err(cannot_ask)
         };
         // A new cluster may raise its level between the two requests.
         pin().or_else(|_| pin())
-    }
-
-    /// Creates a new client for status requests. Clients are not reused, because their connections
-    /// may have been closed unnoticed, which would lose the next request.
-    fn clerk(&self) -> Result<Driver, Failure> {
-        self.clerk_for(STATUS_TIMEOUT)
-    }
-
-    /// Creates a client with this timeout, extended by the latency that active faults add.
-    fn clerk_for(&self, timeout: Duration) -> Result<Driver, Failure> {
-        let endpoints = self.nodes.iter().map(|node| node.client_addr.as_str());
-        let options = ClerkOptions::default().with_timeout(self.slowdown.extend(timeout));
-        Driver::new(endpoints, options).map_err(cannot_ask)
     }
 
     /// Waits until all nodes are ready after the start. Then runs the one-time `setup` command of
@@ -288,16 +248,7 @@ impl Cluster {
     /// The nodes are not ready within `limit`, or `setup` fails.
     pub(crate) fn set_up(&mut self, limit: Duration) -> Result<(), Failure> {
         self.wait_healthy(limit)?;
-        let done = self.options.dir.join(SETUP_DONE);
-        if let Some(Runner { deployment, processes }) = self.runner()
-            && let Some(setup) = &deployment.system.setup
-            && !done.exists()
-        {
-            Job::start(processes, &self.network.hosts()[0].network, deployment.command(setup, 0))
-                .map_err(|error| format!("cannot start: {error}"))
-                .and_then(|job| job.finish(Instant::now() + node::PREPARE_TIMEOUT))
-                .map_err(|why| Exit::Io.with_message(format!("the command `setup` {why}")))?;
-            std::fs::write(done, "")?;
+        if self.local().map_or(Ok(false), Local::run_setup)? {
             self.wait_healthy(limit)?;
         }
         Ok(())
@@ -309,10 +260,10 @@ impl Cluster {
     ///
     /// `Exit::Late` if that takes longer than `limit`, or if a node has exited unexpectedly.
     pub(crate) fn wait_healthy(&mut self, limit: Duration) -> Result<Health, Failure> {
-        self.await_for(limit, |cluster| {
-            cluster.turn()?;
-            cluster.check_running()?;
-            let health = cluster.monitor.health()?;
+        self.monitor.clone().await_for(limit, || {
+            self.turn()?;
+            self.check_running()?;
+            let health = self.monitor.health(self.layout.node_names())?;
             if health.verdict == HEALTHY {
                 return Ok(Ok(health));
             }
@@ -321,29 +272,24 @@ impl Cluster {
         })
     }
 
-    /// Waits until all nodes have applied the same entries, and then compares their digests.
+    /// Waits until all nodes have applied what is committed now, and then compares their digests.
+    /// Other clients may go on writing to a deployed cluster, so there only those nodes are
+    /// compared that happen to be at the same position.
     ///
     /// # Errors
     ///
     /// `Exit::Late` if the nodes do not converge within `limit`.
     pub(crate) fn converge(&mut self, limit: Duration) -> Result<Converged, Failure> {
-        self.await_for(limit, |cluster| {
-            cluster.wait_healthy(limit)?;
-            let overview = cluster.overview()?;
-            let statuses = overview.rows.iter().filter_map(|row| row.status());
-            let states: BTreeSet<(u64, u64)> =
-                statuses.map(|status| (status.applied_index.0, status.state_digest)).collect();
-            let positions: BTreeSet<u64> = states.iter().map(|(position, _)| *position).collect();
-            if positions.len() == 1 && overview.verdict == Verdict::Healthy {
-                let digests = states
-                    .iter()
-                    .map(|(_, digest)| format!("{digest:016x}"))
-                    .collect::<Vec<_>>()
-                    .join(" and ");
-                let differ = (states.len() > 1).then(|| {
+        self.monitor.clone().await_for(limit, || {
+            self.wait_healthy(limit)?;
+            let overview = self.monitor.overview()?;
+            let digests = digests_by_position(&overview);
+            let is_still = digests.len() == 1 || self.local().is_none();
+            if is_still && overview.verdict == Verdict::Healthy {
+                let differ = digests.values().find(|digests| digests.len() > 1).map(|digests| {
                     format!(
-                        "nodes that have applied the same writes hold different data: digests \
-                         {digests}"
+                        "nodes that have applied the same writes hold different data: digests {}",
+                        digests.join(" and ")
                     )
                 });
                 return Ok(Ok(Converged { differ }));
@@ -355,40 +301,13 @@ impl Cluster {
         })
     }
 
-    /// Polls `look` until it returns `Ok(Ok(value))`. `Ok(Err(_))` means "not yet", and that error
-    /// is returned once the wait times out. `Err(_)` is returned at once.
-    fn await_for<T>(
-        &mut self,
-        limit: Duration,
-        mut look: impl FnMut(&mut Cluster) -> Result<Result<T, Failure>, Failure>,
-    ) -> Result<T, Failure> {
-        let deadline = Instant::now() + self.slowdown.extend(limit);
-        loop {
-            match look(self)? {
-                Ok(found) => return Ok(found),
-                Err(too_late) if Instant::now() >= deadline => return Err(too_late),
-                Err(_) => {}
-            }
-            // sleeps because there is no notification when a leader is elected, or a node has
-            // caught up
-            std::thread::sleep(if self.runner().is_some() {
-                COMMAND_INTERVAL
-            } else {
-                POLL_INTERVAL
-            });
-        }
-    }
-
     /// Checks that no node has exited unexpectedly.
     ///
     /// # Errors
     ///
-    /// `Exit::Late`, with the end of that node's log.
-    pub(crate) fn check_running(&self) -> Result<(), Failure> {
-        match self.nodes.iter().find(|node| node.failed().is_some()) {
-            Some(node) => Err(Exit::Late.with_message(node.describe_state())),
-            None => Ok(()),
-        }
+    /// `Exit::Late`, with the end of that node's log or the command that shows it.
+    pub(crate) fn check_running(&mut self) -> Result<(), Failure> {
+        self.hosts.get_mut().check_running()
     }
 
     /// Notices nodes that have exited, heals faults at their deadline, and drives crash loops. Call
@@ -396,124 +315,41 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// A fault cannot be healed, or a node in a crash loop cannot be killed or started.
+    /// A fault cannot be healed, a node in a crash loop cannot be killed or started, or a deployed
+    /// host is lost.
     pub(crate) fn turn(&mut self) -> Result<(), Failure> {
-        for node in &mut self.nodes {
-            node.poll_exit();
-        }
-        self.turn_faults()
+        let turned = self.hosts.get_mut().turn();
+        self.heal_due().and(turned)
     }
 
-    /// Heals all faults, sends SIGTERM to all nodes and waits for them. A node that does not exit
-    /// is killed with the pid namespace.
+    /// Heals all faults, and stops the nodes if chaos has started them.
     ///
     /// # Errors
     ///
     /// A fault cannot be healed. The nodes then keep running.
     pub(crate) fn stop(&mut self) -> Result<(), Failure> {
         self.heal_all()?;
-        for node in &mut self.nodes {
-            node.terminate();
-        }
-        for node in &mut self.nodes {
-            node.wait_end();
-        }
-        let _ = std::fs::remove_file(self.options.dir.join(PID)); // a stale file is harmless
-        Ok(())
-    }
-
-    /// Runs `kvnode init` for nodes without a data directory.
-    fn init(&mut self) -> Result<(), Failure> {
-        for at in 0..self.nodes.len() {
-            if !self.nodes[at].data_dir.exists() {
-                let _ = std::fs::remove_file(self.options.dir.join(SETUP_DONE)); // if there is one
-                self.init_node(at)?;
-            }
+        if let AnyHosts::Local(local) = &mut self.hosts {
+            local.stop();
         }
         Ok(())
     }
-
-    fn init_node(&self, at: usize) -> Result<(), Failure> {
-        self.nodes[at].init(&self.processes, &self.network.hosts()[at], &self.members)
-    }
-
-    fn start_node(&mut self, at: usize) -> Result<(), Failure> {
-        self.nodes[at].start(&self.processes, &self.network.hosts()[at])
-    }
-
-    /// Returns the index of the leader, waiting up to `LEADER_WAIT` for an election.
-    fn leader(&mut self) -> Result<usize, Failure> {
-        let why = match self.runner() {
-            Some(_) => "there is no leader: the command `leader` succeeds for no node",
-            None => "there is no leader",
-        };
-        self.await_for(LEADER_WAIT, |cluster| {
-            Ok(cluster.leader_now().ok_or_else(|| Exit::Inconclusive.with_message(why)))
-        })
-    }
-
-    fn leader_now(&self) -> Option<usize> {
-        self.network.find(&self.monitor.leader()?.name)
-    }
-
-    fn names(&self, hosts: &[usize]) -> Vec<String> {
-        hosts.iter().map(|at| self.network.hosts()[*at].name.clone()).collect()
-    }
-
-    /// Returns the indexes of the hosts that a fault's target, such as `leader`, stands for at this
-    /// moment.
-    fn resolve(&mut self, target: &crate::fault::target::Target) -> Result<Vec<usize>, Failure> {
-        let leader = if target.needs_leader() { Some(self.leader()?) } else { None };
-        let names: Vec<String> =
-            self.network.hosts().iter().map(|host| host.name.clone()).collect();
-        let (nodes, rest) = names.split_at(self.options.nodes);
-        let topology = Topology { nodes, clients: &rest[..self.options.clients], leader };
-        let found = target
-            .resolve(&topology, &mut self.random)
-            .map_err(|why| Exit::Usage.with_message(why))?;
-        Ok(found.iter().filter_map(|name| self.network.find(name)).collect())
-    }
 }
 
-fn cannot_ask(error: clerk::ClerkError) -> Failure {
-    Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"))
+/// Returns the distinct digests that nodes report, for each log position that a node has applied.
+fn digests_by_position(overview: &Overview) -> BTreeMap<u64, Vec<String>> {
+    let mut digests = BTreeMap::<u64, Vec<String>>::new();
+    for status in overview.rows.iter().filter_map(|row| row.status()) {
+        let there = digests.entry(status.digest_index.0).or_default();
+        let digest = format!("{:016x}", status.state_digest);
+        if !there.contains(&digest) {
+            there.push(digest);
+        }
+    }
+    digests
 }
 
-/// Returns the TUN backend if this process may open the TUN device, and the iptables backend
-/// otherwise.
-pub(crate) fn best_backend() -> Backend {
-    let tun = std::fs::OpenOptions::new().read(true).write(true).open(tun::DEVICE);
-    if tun.is_ok() { Backend::Tun } else { Backend::Iptables }
-}
-
-/// The settings with which a cluster is started.
-#[derive(Clone, Debug)]
-pub(crate) struct Options {
-    /// The `kvnode` program, or `None` to look for it beside this program and then in `PATH`.
-    pub(crate) kvnode: Option<PathBuf>,
-    /// A second version of `kvnode`. Each node switches to the other version whenever it restarts.
-    pub(crate) other_kvnode: Option<PathBuf>,
-    /// The directory for data, logs and records. It must exist. Nodes continue with data that is
-    /// there already.
-    pub(crate) dir: PathBuf,
-    pub(crate) nodes: usize,
-    pub(crate) clients: usize,
-    /// The speed of the nodes' disks, as `--disk` describes it. With `None` the disks are not
-    /// slowed.
-    pub(crate) disk: Option<String>,
-    /// More arguments for `kvnode run`.
-    pub(crate) run_args: Vec<String>,
-    /// Whether every second node keeps a short log, so that snapshots are taken and sent. It is
-    /// ignored if there are `run_args`.
-    pub(crate) short_logs: bool,
-    /// Whether nodes write a trace of the entries that they apply.
-    pub(crate) apply_traces: bool,
-    /// Whether nodes start under libfaketime, so that their clocks can jump without a restart.
-    pub(crate) adjustable_clocks: bool,
-    /// The network backend, or `None` for the best one that this host supports.
-    pub(crate) backend: Option<Backend>,
-    /// The seed for the random choice of targets and packets.
-    pub(crate) seed: u64,
-    /// The instant from which the timestamps in `faults.jsonl` are counted, in nanoseconds.
-    pub(crate) epoch: Instant,
+/// Converts a duration to whole milliseconds.
+pub(crate) fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -51,8 +51,12 @@ pub(crate) enum Command {
     /// directory with report.html, the recording (history.jsonl), run.json, plan.jsonl,
     /// faults.jsonl, leaders.jsonl, result.json, and the log of every node. A run that does not
     /// pass also keeps the list of writes that each node applied: n1.applied.jsonl and so on.
+    ///
+    /// With --cluster, the run tests a cluster that you have deployed. It then shows its plan and
+    /// asks first, keeps its keys below a fresh prefix, and leaves a majority unless you allow more.
     #[command(after_help = "Examples:\n  chaos run\n  chaos run --time 20s --nodes 3 --faults \
-                            pause,partition --workload mixed --seed 7")]
+                            pause,partition --workload mixed --seed 7\n  chaos run --cluster \
+                            chaos.toml --time 10m")]
     Run(crate::run::RunArgs),
     /// List the built-in scenarios of `chaos run`, and what each would expose.
     Scenarios {

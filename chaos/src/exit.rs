@@ -3,6 +3,9 @@
 use std::process::ExitCode;
 use std::{fmt, io};
 
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
 /// The exit code of a chaos command. Not every command uses every code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Exit {
@@ -38,10 +41,10 @@ impl From<Exit> for ExitCode {
 }
 
 /// The reason why a command failed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    error: anyhow::Error,
+    message: String,
 }
 
 impl Exit {
@@ -67,7 +70,7 @@ impl Exit {
 
     /// Returns a failure with this exit code.
     pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
-        Failure { exit: self, error: anyhow::anyhow!("{message}") }
+        Failure { exit: self, message: message.to_string() }
     }
 }
 
@@ -85,12 +88,43 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         let exit =
             if error.kind() == io::ErrorKind::BrokenPipe { Exit::ClosedPipe } else { Exit::Io };
-        Failure { exit, error: anyhow::Error::new(error).context("cannot write the output") }
+        exit.with_message(format!("cannot write the output: {error}"))
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:#}", self.error)
+        f.write_str(&self.message)
     }
+}
+
+/// The outcome of a request, as one process of chaos sends it to another.
+#[derive(Serialize, Deserialize, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Reply {
+    Done(Value),
+    Failed { code: u8, message: String },
+}
+
+impl Reply {
+    pub(crate) fn of(outcome: Result<Value, Failure>) -> Reply {
+        match outcome {
+            Ok(value) => Reply::Done(value),
+            Err(failure) => {
+                Reply::Failed { code: failure.exit as u8, message: failure.to_string() }
+            }
+        }
+    }
+
+    pub(crate) fn outcome(self) -> Result<Value, Failure> {
+        match self {
+            Reply::Done(value) => Ok(value),
+            Reply::Failed { code, message } => Err(exit(code).with_message(message)),
+        }
+    }
+}
+
+fn exit(code: u8) -> Exit {
+    let known = [Exit::Late, Exit::Inconclusive, Exit::Unsupported, Exit::Usage, Exit::Io];
+    known.into_iter().find(|exit| *exit as u8 == code).unwrap_or(Exit::Internal)
 }

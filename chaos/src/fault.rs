@@ -1,6 +1,7 @@
 //! Faults and their notation: `pause leader`, `partition n1,n2`, `loss 10% n2`, `one-way n1 n3`.
 //! The command line, scenarios, plans and records all use it.
 
+pub(crate) mod aim; // the hosts and links that a fault hits
 pub(crate) mod effect; // the measured effect of a fault
 pub(crate) mod shape; // which links a partition cuts
 pub(crate) mod skew; // how a clock is wrong
@@ -13,9 +14,10 @@ use bytesize::ByteSize;
 use fastrand::Rng;
 use sim::names;
 
+use self::aim::Aim;
 use self::shape::Shape;
 use self::skew::Skew;
-use self::target::{Target, Topology};
+use self::target::{Layout, Target};
 
 /// A fault that can be injected into a real cluster, with its targets.
 #[derive(Clone, PartialEq, Debug)]
@@ -128,8 +130,8 @@ const SYNC_DELAY: Duration = Duration::from_millis(200);
 /// The default clock skew, which is one hour ahead.
 const SKEW: Skew = Skew::Offset { ms: 3_600_000 };
 
-/// The number of random choices of targets that `Fault::check` tries for each possible leader
-/// before it rejects a fault. It is enough for `one-way one one` to pick two different nodes.
+/// The number of random choices of targets that are tried for each possible leader before a fault
+/// is rejected. It is enough for `one-way one one` to pick two different nodes.
 const DRAWS: u64 = 16;
 
 impl Fault {
@@ -235,81 +237,56 @@ impl Fault {
         }
     }
 
-    /// Checks that the fault is possible with this many nodes and client hosts, for some leader and
-    /// some choice of random targets. The error says why it is not.
-    pub(crate) fn check(&self, nodes: usize, clients: usize) -> Result<(), String> {
-        let names = |prefix: &str, count: usize| {
-            (1..=count).map(|number| format!("{prefix}{number}")).collect::<Vec<String>>()
-        };
-        let nodes = names("n", nodes);
-        let clients = names("c", clients);
+    /// Checks that the fault is possible in this cluster, for some leader and some choice of random
+    /// targets. The error says why it is not.
+    pub(crate) fn check(&self, layout: &Layout) -> Result<(), String> {
         let mut why = String::new();
-        // The fault is possible if it fits for any leader and any draw of its random targets.
-        for (leader, seed) in
-            (0..nodes.len()).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed)))
-        {
-            let topology = Topology { nodes: &nodes, clients: &clients, leader: Some(leader) };
-            match self.check_in(&topology, &mut Rng::with_seed(seed)) {
-                Ok(()) => return Ok(()),
+        for aim in self.sample_aims(layout) {
+            match aim {
+                Ok(_) => return Ok(()),
                 Err(reason) => why = reason,
             }
         }
         Err(why)
     }
 
-    fn check_in(&self, topology: &Topology<'_>, random: &mut Rng) -> Result<(), String> {
-        let needs = |count: usize| {
-            if topology.nodes.len() < count {
-                Err(format!("it needs at least {count} nodes"))
-            } else {
-                Ok(())
-            }
+    /// Returns the results of aiming the fault under each possible leader, with several choices of
+    /// its random targets.
+    pub(crate) fn sample_aims(&self, layout: &Layout) -> impl Iterator<Item = Result<Aim, String>> {
+        let tries =
+            (0..layout.voters).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed)));
+        tries.map(|(leader, seed)| {
+            self.check_size(layout.nodes)?;
+            let aim = self.aim(layout, Some(leader), &mut Rng::with_seed(seed))?;
+            self.check_hosts(&aim.hosts, layout.nodes)?;
+            Ok(aim)
+        })
+    }
+
+    fn check_size(&self, nodes: usize) -> Result<(), String> {
+        let needed = match self {
+            Fault::Transfer(None) | Fault::Partition(Shape::Halves) => 2,
+            Fault::Partition(Shape::Bridge(_)) => 3,
+            Fault::Partition(Shape::Ring(_)) => 4,
+            _ => 1,
         };
-        let mut resolve = |who: &Target| who.resolve(topology, random);
-        let is_client = |name: &String| topology.clients.contains(name);
-        match self {
-            Fault::Process(fault, who) => match resolve(who)?.as_slice() {
-                found if found.iter().any(is_client) => Err("a client's host runs no node".into()),
-                found
-                    if matches!(fault, ProcessFault::Replace | ProcessFault::Remove)
-                        && 2 * found.len() >= topology.nodes.len() =>
-                {
-                    Err("a majority must be left to accept new members".into())
-                }
-                found
-                    if *fault == ProcessFault::Recover
-                        && (found.len() != 1 || topology.nodes.len() < 3) =>
-                {
-                    Err("name exactly one survivor, in a cluster of three or more nodes".into())
-                }
-                _ => Ok(()),
-            },
-            Fault::Partition(Shape::Isolate(who)) => {
-                let group = resolve(who)?;
-                if topology.nodes.iter().all(|node| group.contains(node)) {
-                    Err("no node is on the other side".into())
-                } else {
-                    Ok(())
-                }
+        if nodes < needed { Err(format!("it needs at least {needed} nodes")) } else { Ok(()) }
+    }
+
+    /// Fails if a process fault cannot hit these hosts in a cluster of this many nodes.
+    fn check_hosts(&self, hosts: &[usize], nodes: usize) -> Result<(), String> {
+        let Fault::Process(fault, _) = self else { return Ok(()) };
+        match fault {
+            _ if hosts.iter().any(|host| *host >= nodes) => {
+                Err("a client's host runs no node".into())
             }
-            Fault::Transfer(Some(who)) => match resolve(who)?.as_slice() {
-                [node] if !is_client(node) => Ok(()),
-                _ => Err("name exactly one node as the new leader".into()),
-            },
-            Fault::Transfer(None) | Fault::Partition(Shape::Halves) => needs(2),
-            Fault::Partition(Shape::Bridge(order)) => {
-                needs(3).and(shape::order(order, topology.nodes, random).map(drop))
+            ProcessFault::Replace | ProcessFault::Remove if 2 * hosts.len() >= nodes => {
+                Err("a majority must be left to accept new members".into())
             }
-            Fault::Partition(Shape::Ring(order)) => {
-                needs(4).and(shape::order(order, topology.nodes, random).map(drop))
+            ProcessFault::Recover if hosts.len() != 1 || nodes < 3 => {
+                Err("name exactly one survivor, in a cluster of three or more nodes".into())
             }
-            Fault::Partition(Shape::Clients(who)) | Fault::Links(_, who) => resolve(who).map(drop),
-            Fault::OneWay(from, to) | Fault::Link(_, from, to) => {
-                let from = resolve(from)?;
-                let to = resolve(to)?;
-                let is_link = from.iter().any(|from| to.iter().any(|to| from != to));
-                if is_link { Ok(()) } else { Err("that affects no link".into()) }
-            }
+            _ => Ok(()),
         }
     }
 
@@ -557,7 +534,8 @@ mod tests {
 
     #[test]
     fn a_fault_is_rejected_if_the_cluster_has_too_few_nodes_for_it() {
-        let fits = |line: &str, nodes: usize| parse(line).unwrap().check(nodes, 1);
+        let fits =
+            |line: &str, nodes: usize| parse(line).unwrap().check(&Layout::numbered(nodes, 1));
         for (line, nodes_min) in [
             ("kill leader", 1),
             ("pause all", 1),

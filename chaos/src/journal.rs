@@ -2,8 +2,8 @@
 //! *before* the change is made.
 //!
 //! Namespaces, devices, rules inside them and mounts end with our processes. The journal is for
-//! files that were moved or changed, for processes that may have been left over (all have the mark
-//! of their run), and for faults of nodes that chaos did not start, which do not end by themselves.
+//! files that were moved or changed, and for processes that may have been left over, which all have
+//! the mark of their run.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -27,40 +27,12 @@ pub(crate) enum Undo {
     MoveBack { from: PathBuf, to: PathBuf },
     /// Write the original bytes back into a damaged file.
     PutBack { file: PathBuf, offset: u64, bytes: Vec<u8> },
-    /// Resume a process that chaos did not start.
-    #[serde(rename = "go_on")]
-    Resume {
-        pid: i32,
-        /// The start time of the process, which distinguishes it from a later process with the same
-        /// id.
-        begun: String,
-        /// The machine's uptime when the process was stopped, or `None` if it was not seen stopped.
-        since_ms: Option<u64>,
-    },
-    /// Restart an external node that chaos has killed, unless it is running again.
-    Start {
-        /// The systemd unit, if there is one.
-        unit: Option<String>,
-        /// The file with the node's process id, to check whether it runs.
-        pid_file: Option<PathBuf>,
-        /// The shell command that starts the node, if there is no unit.
-        command: Option<String>,
-        /// The machine's uptime when the node was killed, or `None` if the kill is not confirmed.
-        since_ms: Option<u64>,
-    },
-    /// Remove a rule from this host's firewall.
-    DropRule {
-        chain: String,
-        rule: Vec<String>,
-        /// The comment that identifies the rule in the firewall.
-        comment: String,
-    },
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
-    /// A change is about to be made. The line may be repeated afterwards with more details.
+    /// A change is about to be made.
     Begin { id: u64, undo: Undo },
     /// The change with this id needs no undoing any more.
     End { id: u64 },
@@ -106,13 +78,6 @@ impl Journal {
         Ok(self.last_id)
     }
 
-    /// Replaces the undo action of step `id` after its change was made, to add details such as the
-    /// time of a kill. The line is not synced, because such a change does not survive a reboot
-    /// anyway.
-    pub(crate) fn done(&mut self, id: u64, undo: Undo) -> io::Result<()> {
-        append(&mut self.file, &serde_json::to_string(&Line::Begin { id, undo })?)
-    }
-
     /// Durably records that a step was undone, or need not be.
     pub(crate) fn end(&mut self, id: u64) -> io::Result<()> {
         self.write(&Line::End { id })
@@ -149,10 +114,7 @@ pub(crate) fn pending_steps(dir: &Path) -> io::Result<Vec<(u64, Undo)>> {
     let mut open: Vec<(u64, Undo)> = Vec::new();
     for line in lines(&dir.join(FILE))? {
         match line {
-            Line::Begin { id, undo } => match open.iter_mut().find(|(open, _)| *open == id) {
-                Some((_, earlier)) => *earlier = undo,
-                None => open.push((id, undo)),
-            },
+            Line::Begin { id, undo } => open.push((id, undo)),
             Line::End { id } => open.retain(|(open, _)| *open != id),
         }
     }
@@ -184,20 +146,11 @@ fn whole_lines(bytes: &[u8]) -> &[u8] {
 }
 
 impl Undo {
-    /// Returns whether this step concerns a node that chaos did not start, or the firewall of the
-    /// real host.
-    pub(crate) fn is_external(&self) -> bool {
-        matches!(self, Undo::Resume { .. } | Undo::Start { .. } | Undo::DropRule { .. })
-    }
-
     /// Performs this undo action if it restores files (`MoveBack` or `PutBack`), and does nothing
     /// otherwise.
     pub(crate) fn files(&self) -> io::Result<()> {
         match self {
-            Undo::EndMarked(_)
-            | Undo::Resume { .. }
-            | Undo::Start { .. }
-            | Undo::DropRule { .. } => Ok(()),
+            Undo::EndMarked(_) => Ok(()),
             Undo::MoveBack { from, to } => {
                 if !from.exists() {
                     return Ok(());

@@ -1,17 +1,19 @@
 //! `chaos`: injects faults into a cluster, checks the recording of its clients, and reports the
 //! result as text, a drawing and an exit code.
 
+mod agent; // the part that runs on the hosts of a deployed cluster
 mod check; // `chaos check`
 mod cluster; // real nodes and their faults
 mod command_line; // commands and options
+mod consent; // the question before a deployed cluster is touched
 mod exit; // exit codes
-mod external; // faults for nodes that chaos did not start
 mod fault; // the notation of faults
 mod host; // network namespaces, and processes in them
 mod interrupt; // Ctrl-C
 mod journal; // the undo journal
 mod lab; // `chaos lab`
 mod manual; // `chaos up`, `inject`, `heal` and the like
+mod process; // processes that are not our children
 mod report; // report.html, and the table of faults
 mod run; // `chaos run`
 mod sim; // `chaos sim`

@@ -4,7 +4,11 @@
 //! Clients send requests while faults are injected. Then all faults are healed, all nodes are
 //! killed and restarted, every key is read again, and the recording of the clients is checked. A
 //! run that has not tested anything is inconclusive, never passed.
+//!
+//! The cluster is either started for the run, or has been deployed by somebody. In that case the run
+//! needs consent, keeps its keys below a prefix, and leaves a majority unless it is told otherwise.
 
+mod admission; // the checks and the consent before a run on a deployed cluster
 mod applied; // the nodes' traces of applied writes
 mod args; // the flags
 pub(crate) mod artifacts; // the files of a run
@@ -21,6 +25,7 @@ mod memory; // reads from the memory of clients
 mod observer; // records the leaders
 mod perform; // one request
 mod plan; // the schedule of faults
+pub(crate) mod prefix; // the keys of a run in a shared cluster
 mod program; // the client program of a system file
 mod recording_stats; // statistics of a recording
 pub(crate) mod scenario; // the settings of a run
@@ -46,9 +51,11 @@ use self::artifacts::Artifacts;
 use self::clients::{ClientOptions, Clients, StoppedClients};
 use self::events::Event;
 use self::findings::{Findings, bugs};
+use self::finish::{Keys, Restart};
 use self::gap::Gap;
 use self::observer::Observer;
 use self::plan::Step;
+use self::prefix::Prefix;
 use self::program::Programs;
 pub(crate) use self::scenario::scenarios;
 use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
@@ -56,7 +63,11 @@ use self::service::HeldFault;
 use self::sizes::Sizes;
 use self::verdict::{Outcome, PlanOutcomes, Result as RunResult};
 use self::workload::Workload;
-use crate::cluster::{Cluster, Options};
+use crate::cluster::Cluster;
+use crate::cluster::active::Until;
+use crate::cluster::deployed::Deployed;
+use crate::cluster::deployed::file::ClusterFile;
+use crate::cluster::local::Options;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::host::programs;
@@ -100,6 +111,8 @@ struct Inputs {
     system: SystemArgs,
     kvnode: Option<PathBuf>,
     other_kvnode: Option<PathBuf>,
+    /// The file of the deployed cluster, if the run has not started its own.
+    cluster: Option<PathBuf>,
 }
 
 /// Runs `chaos replay`, which repeats the faults of an earlier run.
@@ -117,7 +130,7 @@ pub(crate) fn replay(args: ReplayArgs) -> Result<Exit, Failure> {
         )));
     }
     let inputs = report::records::read_values(&dir.join("run.json"))?.pop();
-    let Inputs { seed, system, kvnode, other_kvnode } = inputs.ok_or_else(|| {
+    let Inputs { seed, system, kvnode, other_kvnode, cluster } = inputs.ok_or_else(|| {
         Exit::Usage.with_message(format!("{} has no run.json", args.run.display()))
     })?;
     run(&RunArgs {
@@ -126,6 +139,8 @@ pub(crate) fn replay(args: ReplayArgs) -> Result<Exit, Failure> {
         system,
         kvnode: args.kvnode.or(kvnode),
         other_kvnode,
+        cluster,
+        consent: args.consent,
         out: args.out,
         ..RunArgs::default()
     })
@@ -139,23 +154,33 @@ pub(crate) fn replay(args: ReplayArgs) -> Result<Exit, Failure> {
 /// interrupted.
 pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let system = args.system.load()?;
-    let setup = Setup::new(args, system.as_ref())?;
+    let mut deployed =
+        args.cluster.as_deref().map(ClusterFile::read).transpose()?.map(Deployed::new);
+    deployed.as_mut().map(Deployed::identify).transpose()?;
+    let setup = Setup::new(args, system.as_ref(), deployed.as_ref())?;
+    let admit = |it| admission::admit(it, &setup.scenario, &setup.steps, setup.seed, args.consent);
+    let admitted = deployed.map(admit).transpose()?;
     let mut artifacts = setup.create_artifacts(args, system.as_ref())?;
     let cannot = |error: io::Error| artifacts::cannot_write(&args.out, &error);
 
     // The cluster comes first, because only a process with one thread can enter namespaces.
     let start = Instant::now();
-    let cluster = setup.start_cluster(system, artifacts.dir(), start)?;
-    let Setup { scenario, seed, steps, .. } = setup;
-    let endpoints: Vec<String> =
-        cluster.nodes().iter().map(|node| node.client_addr.clone()).collect();
-    let sizes = Sizes::start(scenario.max_bytes, &endpoints)?;
-    let observer = Observer::start(cluster.monitor().clone(), start)?;
-    let options = client_options(&scenario, &cluster, endpoints, seed, start);
-    let clients = Clients::start(&options)?;
-
+    let (cluster, prefix) = match admitted {
+        Some((mut cluster, prefix)) => {
+            cluster.record_in(artifacts.dir(), start)?;
+            (cluster, prefix)
+        }
+        None => (setup.start_cluster(system, artifacts.dir(), start)?, String::new()),
+    };
     let interrupt = Interrupt::catch()?;
-    let mut execution = Execution::new(cluster, start, steps, scenario.workload, sizes);
+    let Setup { scenario, seed, steps, .. } = setup;
+    let options = client_options(&scenario, &cluster, prefix, seed, start);
+    let own_keys = || Prefix::new(options.contact.clone(), options.prefix.clone());
+    let mut own_keys = scenario.scope.is_deployed.then(own_keys);
+    let sizes = Sizes::start(scenario.max_bytes, &options.contact)?;
+    let observer = Observer::start(cluster.monitor().clone(), start)?;
+    let clients = Clients::start(&options)?;
+    let mut execution = Execution::new(cluster, start, steps, &scenario, sizes);
 
     let began = Instant::now();
     let faulty = execution.inject_plan(&scenario, &clients, &observer, &interrupt, &mut artifacts);
@@ -177,15 +202,17 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
 
     let mut found = Findings::default();
     found.late(faulty)?;
-    let is_healthy = found.late(healed)?.is_some();
+    let is_healthy = execution.judge_health(healed, &mut found)?;
     // Counted now, because the final restart brings another leader.
     let leader_count = observer.count();
     execution.sizes.judge(&mut found, &mut execution.coverage);
     execution.judge_workload(&options, &events, &artifacts, &mut found).map_err(cannot)?;
-    execution.check_durability(&options, is_healthy, &mut artifacts, &mut found)?;
+    let restart = Restart::of(&scenario, &execution.steps);
+    execution.check_durability(&options, restart, is_healthy, &mut artifacts, &mut found)?;
+    found.late(own_keys.as_mut().map_or(Ok(()), Prefix::remove))?;
     artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
-    execution.cluster.stop()?;
-    found.wrong(bugs(execution.cluster.nodes()));
+    found.late(execution.cluster.stop())?;
+    found.wrong(bugs(&execution.cluster));
     found.wrong(execution.place(&mut artifacts)?);
 
     let recording = execution.take_recording(&mut found);
@@ -211,7 +238,9 @@ struct Setup {
     scenario: Scenario,
     seed: u64,
     steps: Vec<Step>,
-    /// The path of `kvnode`, or `None` if another system is tested.
+    /// The absolute path of the file of a deployed cluster.
+    cluster_file: Option<PathBuf>,
+    /// The path of `kvnode`, or `None` if chaos starts none.
     kvnode: Option<PathBuf>,
     other_kvnode: Option<PathBuf>,
     /// Whether a scheduled fault skews the clocks of kvraft's nodes.
@@ -219,13 +248,16 @@ struct Setup {
 }
 
 impl Setup {
-    fn new(args: &RunArgs, system: Option<&System>) -> Result<Setup, Failure> {
-        let scenario = Scenario::new(args, system)?;
+    fn new(
+        args: &RunArgs,
+        system: Option<&System>,
+        deployed: Option<&Deployed>,
+    ) -> Result<Setup, Failure> {
+        let scenario = Scenario::new(args, system, deployed.map(Deployed::layout))?;
         let seed = args.seed.unwrap_or_else(|| fastrand::Rng::new().u64(..1_000_000_000));
         let steps = scenario.plan(seed);
         // checked first: otherwise `latest` would lead to an empty run
-        let kvnode = system
-            .is_none()
+        let kvnode = (system.is_none() && deployed.is_none())
             .then(|| programs::given_or_ours(args.kvnode.as_deref(), "kvnode"))
             .transpose()?;
         let other_kvnode = args.other_kvnode.as_deref().map(programs::given).transpose()?;
@@ -235,7 +267,8 @@ impl Setup {
         if skews_clocks {
             scenario::check_clocks(args)?;
         }
-        Ok(Setup { scenario, seed, steps, kvnode, other_kvnode, skews_clocks })
+        let cluster_file = deployed.map(|deployed| deployed.file().path.clone());
+        Ok(Setup { scenario, seed, steps, cluster_file, kvnode, other_kvnode, skews_clocks })
     }
 
     /// Announces the run, and creates its directory with `run.json` and `plan.jsonl`.
@@ -260,6 +293,8 @@ impl Setup {
             artifacts.dir().display()
         )?;
         let mut title = vec![system.map_or("kvraft", |system| &system.name)];
+        title.extend(scenario.scope.is_deployed.then_some("deployed"));
+        title.extend(scenario.stale_reads.then_some("with stale reads"));
         title.extend(args.system.set.iter().map(String::as_str));
         let run = RunJson {
             version: env!("CARGO_PKG_VERSION"),
@@ -272,6 +307,7 @@ impl Setup {
                 },
                 kvnode: args.kvnode.as_ref().and(kvnode.clone()),
                 other_kvnode: other_kvnode.clone(),
+                cluster: self.cluster_file.clone(),
             },
             replay: command_line(args, seed),
             scenario,
@@ -307,7 +343,7 @@ impl Setup {
         };
         let mut cluster = Cluster::start(options, system)?;
         if let Err(failure) = cluster.set_up(CONVERGE_MAX) {
-            return Err(bugs(cluster.nodes())
+            return Err(bugs(&cluster)
                 .first()
                 .map_or(failure, |bug| Exit::Violation.with_message(bug)));
         }
@@ -328,6 +364,7 @@ fn command_line(args: &RunArgs, seed: u64) -> String {
     let mut words = vec!["chaos".to_owned(), "run".to_owned()];
     words.extend(args.scenario.iter().map(|path| path.display().to_string()));
     let flags = [
+        ("--cluster", args.cluster.as_ref().map(|path| path.display().to_string())),
         ("--system", args.system.system.as_ref().map(|path| path.display().to_string())),
         ("--kvnode", args.kvnode.as_ref().map(|path| path.display().to_string())),
         ("--nodes", args.nodes.map(|nodes| nodes.to_string())),
@@ -351,25 +388,23 @@ fn command_line(args: &RunArgs, seed: u64) -> String {
     words.extend(flags.into_iter().chain(settings).filter_map(|(flag, value)| {
         Some(format!("{flag} {}", cli::words::quote(value?.as_bytes())))
     }));
+    words.extend(args.stale_reads.then(|| "--stale-reads".into()));
+    words.extend(args.consent.allow_outage.then(|| "--allow-outage".into()));
     words.join(" ")
 }
 
 fn client_options(
     scenario: &Scenario,
     cluster: &Cluster,
-    endpoints: Vec<String>,
+    prefix: String,
     seed: u64,
     start: Instant,
 ) -> ClientOptions {
-    let hosts = cluster
-        .network()
-        .hosts()
-        .iter()
-        .skip(scenario.nodes)
-        .take(scenario.clients.min(CLIENT_HOSTS_MAX));
-    let networks: Vec<_> = hosts.map(|host| host.network.try_clone()).collect();
+    // The clients of a deployed cluster stay where they are.
+    let hosts = cluster.local().map(|local| &local.network().hosts()[cluster.layout().clients()]);
+    let networks = Vec::from_iter(hosts.into_iter().flatten().map(|host| host.network.try_clone()));
     ClientOptions {
-        programs: cluster.runner().map(|runner| Programs {
+        programs: cluster.monitor().runner().map(|runner| Programs {
             runner: runner.clone(),
             timeout: scenario.timeout,
             start,
@@ -378,16 +413,20 @@ fn client_options(
         workload: scenario.workload,
         #[cfg(feature = "kubernetes")]
         judge: Arc::default(),
-        endpoints,
+        contact: cluster.monitor().contact.clone(),
+        prefix,
+        settles_all: scenario.scope.is_deployed,
+        stale_reads: scenario.stale_reads,
         clients: scenario.clients,
         keys: scenario.keys,
         rate: Some(scenario.rate).filter(|rate| *rate > 0),
         timeout: scenario.timeout,
         seed,
         start,
-        enter: Arc::new(move |client| match &networks[client % networks.len()] {
-            Ok(network) => network.enter(),
-            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        enter: Arc::new(move |client| match networks.iter().cycle().nth(client) {
+            Some(Ok(network)) => network.enter(),
+            Some(Err(error)) => Err(io::Error::new(error.kind(), error.to_string())),
+            None => Ok(()),
         }),
     }
 }
@@ -408,7 +447,11 @@ struct Execution {
     held: Vec<HeldFault>,
     coverage: Coverage,
     active: Vec<ActiveStep>,
-    workload: Workload,
+    /// Whether the recording has the versions of keys. The version of a new key is above those of
+    /// all keys that have ended, so the checker must know those. `recover` raises all versions.
+    has_versions: bool,
+    /// Whether chaos only watches a deployed cluster, which others may break or upgrade meanwhile.
+    is_bystander: bool,
     sizes: Sizes,
     ops: Vec<Op>,
     /// The number of finished operations, for the status line.
@@ -438,20 +481,31 @@ impl Execution {
         cluster: Cluster,
         start: Instant,
         steps: Vec<Step>,
-        workload: Workload,
+        scenario: &Scenario,
         sizes: Sizes,
     ) -> Execution {
         let outcomes = vec![Outcome::NotBegun; steps.len()];
+        let is_deployed = scenario.scope.is_deployed;
+        let has_hidden_ends = is_deployed || scenario.workload == Workload::Registry;
+        let mut coverage = Coverage::default();
+        if is_deployed {
+            coverage.add_not_checked("the nodes' logs and apply traces, and the versions of keys");
+        }
+        if scenario.scope.keeps_majority && !steps.is_empty() {
+            coverage
+                .add_not_checked("faults that take the majority away: they need --allow-outage");
+        }
         Execution {
+            has_versions: !has_hidden_ends && !steps.iter().any(Step::recovers),
+            is_bystander: is_deployed && steps.is_empty(),
             cluster,
             steps,
             outcomes,
             start,
             happened: Vec::new(),
             held: Vec::new(),
-            coverage: Coverage::default(),
+            coverage,
             active: Vec::new(),
-            workload,
             sizes,
             ops: Vec::new(),
             done: 0,
@@ -508,7 +562,7 @@ impl Execution {
     ) -> Result<(), Failure> {
         let at = self.start.elapsed().as_secs_f64();
         let leader = observer.last().map(|seen| seen.leader);
-        let injected = match self.cluster.inject(&step.fault, None) {
+        let injected = match self.cluster.inject(&step.fault, Until::Planned(step.hold)) {
             Ok(injected) => injected,
             // A partition may have left no leader as a target, and the two random nodes of
             // `one one` may be the same.
@@ -568,6 +622,9 @@ impl Execution {
         for HeldFault { span, .. } in &mut self.held {
             span.end = span.end.min(Instant::now());
         }
+        if let Some(deployed) = self.cluster.deployed() {
+            deployed.retry_lost_hosts();
+        }
         for healed in self.cluster.heal_all()? {
             if let Some(running) = self.active.iter().find(|running| running.id == healed.id) {
                 self.outcomes[running.step] = Outcome::Did(healed.effect);
@@ -585,10 +642,23 @@ impl Execution {
         self.keep(ops, artifacts)
     }
 
+    /// Returns whether a wait for all nodes has succeeded. If it has timed out, that is a finding,
+    /// unless chaos is only a bystander: then somebody else may be keeping a node down.
+    fn judge_health(
+        &self,
+        waited: Result<(), Failure>,
+        found: &mut Findings,
+    ) -> Result<bool, Failure> {
+        match waited {
+            Err(failure) if failure.exit == Exit::Late && self.is_bystander => Ok(false),
+            waited => Ok(found.late(waited)?.is_some()),
+        }
+    }
+
     /// Returns the periods since `began` in which a majority could have served a client.
     fn periods_with_majority(&self, scenario: &Scenario, began: Instant) -> Vec<Range<Instant>> {
         // A client program keeps to one node.
-        let asked = if self.cluster.runner().is_some() {
+        let asked = if self.cluster.monitor().runner().is_some() {
             scenario.clients.div_ceil(scenario.workload.clients_per_program())
         } else {
             scenario.nodes
@@ -596,7 +666,7 @@ impl Execution {
         gap::periods_with_majority(
             self.cluster.connectivity(),
             began..Instant::now(),
-            scenario.nodes,
+            &scenario.scope.layout,
             asked,
         )
     }
@@ -643,48 +713,56 @@ impl Execution {
         Ok(())
     }
 
-    /// Writes a last key, restarts all nodes, and reads every key again, so that a lost write shows
+    /// Writes a last key, restarts the nodes, and reads every key again, so that a lost write shows
     /// in the recording. An unhealthy cluster skips the write and the restart.
     fn check_durability(
         &mut self,
         options: &ClientOptions,
+        restart: Restart,
         is_healthy: bool,
         artifacts: &mut Artifacts,
         found: &mut Findings,
     ) -> Result<(), Failure> {
-        let endpoints = &options.endpoints;
+        let keys = Keys { contact: &options.contact, prefix: &options.prefix, start: self.start };
         let earlier = found.all.len();
         if is_healthy {
             let writes = if let Some(programs) = &options.programs {
                 programs.write_one("last", &self.ops, CONVERGE_MAX, found)
             } else {
-                found.late(finish::wait_for_leases(endpoints, CONVERGE_MAX))?;
-                vec![finish::write_one("last", endpoints, self.start, found)?]
+                found.late(keys.wait_for_leases())?;
+                vec![keys.write_one("last", found)?]
             };
             self.keep(writes, artifacts)?;
         }
-        let is_healthy = is_healthy
-            && found.late(finish::restart_all(&mut self.cluster, CONVERGE_MAX))?.is_some();
-        let final_ops = if let Some(programs) = &options.programs {
-            let mut ops = programs.read_all(&self.ops, CONVERGE_MAX, found);
-            ops.extend(programs.write_one("final", &self.ops, CONVERGE_MAX, found));
+        let mut is_healthy =
+            is_healthy && found.late(restart.perform(&mut self.cluster))?.is_some();
+        let mut final_ops = Vec::new();
+        if let Some(programs) = &options.programs {
+            final_ops = programs.read_all(&self.ops, CONVERGE_MAX, found);
+            final_ops.extend(programs.write_one("final", &self.ops, CONVERGE_MAX, found));
             found.extend(Exit::Inconclusive, programs.problem());
-            ops
         } else {
-            finish::finish(
-                &mut self.cluster,
-                &self.ops,
-                endpoints,
-                self.start,
-                is_healthy.then_some(CONVERGE_MAX),
-                found,
-            )?
-        };
+            if is_healthy {
+                let compared = keys.compare_nodes(&mut self.cluster, found);
+                is_healthy = self.judge_health(compared, found)?;
+            }
+            found.late(keys.read_all(&self.ops, &mut final_ops))?;
+            if is_healthy || self.is_bystander {
+                final_ops.push(keys.write_one("final", found)?);
+            }
+        }
         // A violation is a result of these checks, but any other new finding has cut them short.
         let is_complete = is_healthy
             && final_ops.iter().any(|op| !op.call.is_read())
             && found.all[earlier..].iter().all(|finding| finding.exit == Exit::Violation);
-        finish::cover(is_complete, options.programs.is_none(), &mut self.coverage);
+        restart.cover(is_complete, &mut self.coverage);
+        let why = match () {
+            () if options.programs.is_some() => ": chaos can only compare kvraft's nodes",
+            () if is_complete => "",
+            () if self.is_bystander && !is_healthy => ": not all were healthy at the end",
+            () => finish::INCOMPLETE,
+        };
+        self.coverage.add(why.is_empty(), format!("whether all nodes end with the same data{why}"));
         self.keep(final_ops, artifacts)?;
         artifacts.flush()
     }
@@ -745,14 +823,13 @@ impl Execution {
     }
 
     fn traces(&self) -> Vec<PathBuf> {
-        self.cluster.nodes().iter().filter_map(|node| node.apply_trace.clone()).collect()
+        let nodes = self.cluster.local().map_or(&[][..], |local| local.nodes());
+        nodes.iter().filter_map(|node| node.apply_trace.clone()).collect()
     }
 
     /// Appends finished operations to the recording, in memory and on disk.
     fn keep(&mut self, mut ops: Vec<Op>, artifacts: &mut Artifacts) -> Result<(), Failure> {
-        if self.workload == Workload::Registry || self.steps.iter().any(Step::recovers) {
-            // The version of a new key is above those of all keys that have ended, which are not in
-            // the recording. `recover` raises all versions.
+        if !self.has_versions {
             for op in &mut ops {
                 op.version = None;
             }

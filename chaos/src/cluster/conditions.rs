@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::Cluster;
-use super::active::Affected;
+use crate::fault::aim::{Change, Link};
+use crate::fault::target::Layout;
+use crate::fault::{Fault, ProcessFault};
+use crate::host::link::Policy;
 
 /// The highest packet loss at which a link still counts as connected. TCP stalls at higher rates.
 const LOSS_MAX: f64 = 0.2;
@@ -32,6 +34,10 @@ pub(crate) struct Slowdown {
 }
 
 impl Slowdown {
+    pub(super) fn set(&self, slowdown: Duration) {
+        self.us.store(u64::try_from(slowdown.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
     pub(super) fn extend(&self, timeout: Duration) -> Duration {
         extend(timeout, Duration::from_micros(self.us.load(Ordering::Relaxed)))
     }
@@ -42,35 +48,83 @@ pub(crate) fn extend(timeout: Duration, slowdown: Duration) -> Duration {
     if slowdown <= STEP_MAX { timeout + STEPS_PER_REQUEST * slowdown } else { timeout }
 }
 
-impl Cluster {
-    /// Returns every change of connectivity since the cluster started, the oldest first.
-    pub(crate) fn connectivity(&self) -> &[Connectivity] {
-        &self.connectivity
-    }
+/// Returns the combined policy that these changes give a link.
+pub(super) fn policy_of<'c>(link: Link, changes: impl Iterator<Item = &'c Change>) -> Policy {
+    let on_it = |change: &Change| match change {
+        Change::Links(policy, links) if links.contains(&link) => Some(*policy),
+        _ => None,
+    };
+    changes.filter_map(on_it).fold(Policy::default(), Policy::and)
+}
 
-    /// Records the present connectivity, and updates the added latency. Call it whenever the active
-    /// faults change. The nodes in `stopping` are about to be stopped.
-    pub(super) fn note_conditions(&mut self, stopping: &[usize]) {
-        let stops = |affected: &Affected, host| {
-            affected.holds(host)
-                && !matches!(affected, Affected::SlowDisks { .. } | Affected::Clocks { .. })
-        };
-        let sends = |from: usize, to: usize| {
-            let policy = self.policy_of(from, to);
-            let is_down = stopping.contains(&from)
-                || self.active.iter().any(|active| stops(&active.affected, from));
-            !is_down && !policy.cut && !policy.reset && policy.loss <= LOSS_MAX
-        };
-        let reached_by = |host| {
-            (0..self.options.nodes)
-                .filter(|node| sends(host, *node) && sends(*node, host))
-                .collect()
-        };
-        let reaches = (0..self.options.nodes + self.options.clients).map(reached_by).collect();
-        self.connectivity.push(Connectivity { since: Instant::now(), reaches });
+/// Returns for each host the nodes with which it can exchange packets under these changes.
+pub(super) fn reaches(layout: &Layout, changes: &[Change]) -> Vec<Vec<usize>> {
+    let stops = |change: &Change, host| match change {
+        Change::Processes(ProcessFault::SlowDisk(_) | ProcessFault::ClockSkew(_), _) => false,
+        Change::Processes(_, hosts) => hosts.contains(&host),
+        Change::Links(..) | Change::Transfer(_) => false,
+    };
+    let sends = |from: usize, to: usize| {
+        let policy = policy_of((from, to), changes.iter());
+        let is_down = changes.iter().any(|change| stops(change, from));
+        !is_down && !policy.cut && !policy.reset && policy.loss <= LOSS_MAX
+    };
+    let reached_by =
+        |host| (0..layout.nodes).filter(|node| sends(host, *node) && sends(*node, host)).collect();
+    (0..layout.names.len()).map(reached_by).collect()
+}
 
-        let slowdown: Duration = self.active.iter().map(|active| active.fault.slowdown()).sum();
-        let slowdown_us = u64::try_from(slowdown.as_micros()).unwrap_or(u64::MAX);
-        self.slowdown.us.store(slowdown_us, Ordering::Relaxed);
+/// Returns whether more than half of the voters all reach each other, and a client reaches them.
+/// Clients send their requests only to the first `asked` nodes. There are few voters, so this tries
+/// every subset.
+pub(crate) fn has_majority(reaches: &[Vec<usize>], layout: &Layout, asked: usize) -> bool {
+    let voters = layout.voters;
+    (0..1_usize << voters).any(|subset| {
+        let group: Vec<usize> = (0..voters).filter(|node| subset >> node & 1 == 1).collect();
+        let reaches_all = |host: usize| group.iter().all(|node| reaches[host].contains(node));
+        voters < 2 * group.len()
+            && group[0] < asked
+            && group.iter().copied().all(reaches_all)
+            && layout.clients().any(reaches_all)
+    })
+}
+
+/// Returns whether a majority can serve clients under these changes.
+pub(super) fn leave_majority(layout: &Layout, changes: &[Change]) -> bool {
+    has_majority(&reaches(layout, changes), layout, layout.nodes)
+}
+
+/// Returns whether the fault can be aimed so that an otherwise healthy cluster keeps its majority.
+pub(crate) fn can_leave_majority(fault: &Fault, layout: &Layout) -> bool {
+    fault.sample_aims(layout).flatten().any(|aim| leave_majority(layout, &[aim.change]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_leaves_a_majority_only_if_enough_voters_stay_connected_and_reachable() {
+        for (words, nodes, voters, expected) in [
+            ("kill leader", 3, 3, true),
+            ("kill leader", 2, 2, false),
+            ("pause n1,n2", 3, 3, false),
+            ("pause n1,n2", 5, 5, true),
+            ("pause n1,n2", 5, 3, false),
+            ("kill n1,n4,n5", 5, 3, true),
+            ("restart all", 3, 3, false),
+            ("partition halves", 4, 4, false),
+            ("partition bridge", 3, 3, true),
+            ("partition ring", 5, 5, false),
+            ("partition clients leader", 3, 3, true),
+            ("partition clients", 3, 3, false),
+            ("loss 5%", 3, 3, true),
+            ("loss 50%", 3, 3, false),
+            ("reset", 3, 3, false),
+        ] {
+            let fault = Fault::parse(&Vec::from_iter(words.split(' '))).unwrap();
+            let layout = Layout { voters, ..Layout::numbered(nodes, 1) };
+            assert_eq!(can_leave_majority(&fault, &layout), expected, "{words}: {layout:?}");
+        }
     }
 }

@@ -6,18 +6,26 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clerk::Options;
 use clerk::internal::{Driver, Overview};
+use clerk::{Clerk, ClerkError, Options, Timeout};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use super::conditions::Slowdown;
-use super::{POLL_INTERVAL, cannot_ask};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::host::namespaces::NetNs;
 use crate::host::processes::Processes;
 use crate::system::{DeployedNode, Deployment, Script};
 
+/// The pause between two checks while chaos waits for a condition, such as an elected leader.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause between two checks of a condition if each is costly, because it starts shell commands
+/// or opens connections to other machines.
+const COSTLY_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout of a status request to a node on this machine.
+const LOCAL_TIMEOUT: Duration = Duration::from_millis(400);
+/// The timeout of a status request to a deployed node, which may be far away.
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit of the shell commands that ask a node of another system whether it is ready
 /// (`probe`) and whether it leads (`leader`).
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,12 +58,45 @@ pub(crate) struct Leader {
     pub(crate) term: u64,
 }
 
-/// Queries the health and the leader of a cluster. It does so from the host of chaos, whose links
-/// have no faults.
+/// The addresses and credentials with which clients reach a cluster of kvraft.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    /// The client address of every node, as `HOST:PORT`.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) options: Options,
+}
+
+impl Contact {
+    /// Returns the contact of a cluster without TLS and users.
+    pub(crate) fn plain(endpoints: Vec<String>) -> Contact {
+        Contact { endpoints, options: Options::default() }
+    }
+
+    /// Returns the contact of one node, with the same credentials.
+    pub(crate) fn only(&self, node: usize) -> Contact {
+        Contact { endpoints: vec![self.endpoints[node].clone()], options: self.options.clone() }
+    }
+
+    pub(crate) fn clerk(&self, timeout: impl Into<Timeout>) -> Result<Clerk, ClerkError> {
+        Clerk::new(&self.endpoints, self.options.clone().with_timeout(timeout))
+    }
+
+    pub(crate) fn driver(&self, timeout: Duration) -> Result<Driver, ClerkError> {
+        Driver::new(&self.endpoints, self.options.clone().with_timeout(timeout))
+    }
+}
+
+/// Queries the health and the leader of a cluster.
 #[derive(Clone)]
-pub(crate) enum Monitor {
-    Kvraft { endpoints: Vec<String>, slowdown: Slowdown },
-    Other(Runner),
+pub(crate) struct Monitor {
+    pub(crate) contact: Contact,
+    /// The latency that active faults add, which extends every timeout for the nodes.
+    pub(super) slowdown: Slowdown,
+    /// The commands of the system under test, or `None` if that is kvraft.
+    runner: Option<Runner>,
+    /// Whether the cluster is deployed. chaos is then one of its clients, and so a fault can cut
+    /// it off. In a local cluster chaos has a host of its own, whose links have no faults.
+    is_remote: bool,
 }
 
 /// Runs the shell commands that control a system other than kvraft, as the file of `--system`
@@ -67,50 +108,114 @@ pub(crate) struct Runner {
 }
 
 impl Monitor {
-    /// Returns the name of the leader and its term, which is 0 in a system without terms.
-    pub(crate) fn leader(&self) -> Option<Leader> {
-        match self {
-            Monitor::Kvraft { endpoints, slowdown } => {
-                let overview = driver(endpoints, slowdown).ok()?.overview().ok()?;
-                Some(Leader { name: overview.name_of(overview.leader?), term: overview.term()?.0 })
-            }
-            Monitor::Other(runner) => {
-                let Deployment { system, nodes, .. } = &*runner.deployment;
-                let answers = runner.ask_all(system.leader.as_ref()?, STRAGGLER_WAIT);
-                let claims =
-                    nodes.iter().zip(answers).filter_map(|(DeployedNode { name, .. }, answer)| {
-                        Some(Leader { name: name.clone(), term: answer.ok()?.parse().unwrap_or(0) })
-                    });
-                claims.max_by_key(|leader| leader.term)
-            }
-        }
+    pub(super) fn local(contact: Contact, runner: Option<Runner>) -> Monitor {
+        Monitor { contact, slowdown: Slowdown::default(), runner, is_remote: false }
     }
 
-    pub(crate) fn health(&self) -> Result<Health, Failure> {
-        match self {
-            Monitor::Kvraft { endpoints, slowdown } => Ok(Health::of_kvraft(
-                &driver(endpoints, slowdown)?.health().map_err(cannot_ask)?,
-                endpoints,
-            )),
-            Monitor::Other(runner) => {
-                let probes = runner.ask_all(&runner.deployment.system.probe, TIMEOUT);
-                Ok(Health::of_other(&runner.deployment, &probes, self.leader()))
+    pub(super) fn remote(contact: Contact) -> Monitor {
+        Monitor { is_remote: true, ..Monitor::local(contact, None) }
+    }
+
+    /// Returns the runner of the shell commands that control the system under test (`--system`), or
+    /// `None` if kvraft is tested.
+    pub(crate) fn runner(&self) -> Option<&Runner> {
+        self.runner.as_ref()
+    }
+
+    /// Returns the pause between two checks of a condition.
+    pub(crate) fn interval(&self) -> Duration {
+        if self.runner.is_some() || self.is_remote { COSTLY_INTERVAL } else { POLL_INTERVAL }
+    }
+
+    /// Creates a new client for status requests. Clients are not reused, because their connections
+    /// may have been closed unnoticed, and because the fault `recover` creates a new cluster, which
+    /// refuses clients of the old one.
+    pub(super) fn driver(&self) -> Result<Driver, Failure> {
+        self.driver_for(if self.is_remote { REMOTE_TIMEOUT } else { LOCAL_TIMEOUT })
+    }
+
+    /// Creates a client with this timeout, extended by the latency that active faults add.
+    pub(super) fn driver_for(&self, timeout: Duration) -> Result<Driver, Failure> {
+        self.contact.driver(self.slowdown.extend(timeout)).map_err(cannot_ask)
+    }
+
+    /// Returns the status of every node of kvraft.
+    pub(crate) fn overview(&self) -> Result<Overview, Failure> {
+        self.driver()?.overview().map_err(cannot_ask)
+    }
+
+    /// Returns the status of every node of kvraft, including which of them lag behind.
+    pub(super) fn overview_with_lag(&self) -> Result<Overview, Failure> {
+        self.driver()?.health().map_err(cannot_ask)
+    }
+
+    /// Returns the name of the leader and its term, which is 0 in a system without terms.
+    pub(crate) fn leader(&self) -> Option<Leader> {
+        let Some(runner) = &self.runner else {
+            let overview = self.overview().ok()?;
+            let name = match overview.leader {
+                Some(leader) => overview.name_of(leader),
+                None if self.is_remote => leader_by_hearsay(&overview)?,
+                None => return None,
+            };
+            return Some(Leader { name, term: overview.term()?.0 });
+        };
+        let Deployment { system, nodes, .. } = &*runner.deployment;
+        let answers = runner.ask_all(system.leader.as_ref()?, STRAGGLER_WAIT);
+        let claims = nodes.iter().zip(answers).filter_map(|(DeployedNode { name, .. }, answer)| {
+            Some(Leader { name: name.clone(), term: answer.ok()?.parse().unwrap_or(0) })
+        });
+        claims.max_by_key(|leader| leader.term)
+    }
+
+    /// Returns the health of the cluster, and of the nodes with these names.
+    pub(crate) fn health(&self, names: &[String]) -> Result<Health, Failure> {
+        let Some(runner) = &self.runner else {
+            return Ok(Health::of_kvraft(&self.overview_with_lag()?, names));
+        };
+        let probes = runner.ask_all(&runner.deployment.system.probe, TIMEOUT);
+        Ok(Health::of_other(&runner.deployment, &probes, self.leader()))
+    }
+
+    /// Polls `look` until it returns `Ok(Ok(value))`. `Ok(Err(_))` means "not yet", and that error
+    /// is returned once the wait times out. `Err(_)` is returned at once.
+    pub(super) fn await_for<T>(
+        &self,
+        limit: Duration,
+        mut look: impl FnMut() -> Result<Result<T, Failure>, Failure>,
+    ) -> Result<T, Failure> {
+        let deadline = Instant::now() + self.slowdown.extend(limit);
+        loop {
+            match look()? {
+                Ok(found) => return Ok(found),
+                Err(too_late) if Instant::now() >= deadline => return Err(too_late),
+                Err(_) => {}
             }
+            // sleeps because there is no notification when a leader is elected, or a node has
+            // caught up
+            std::thread::sleep(self.interval());
         }
     }
 }
 
-/// Creates a new client for status requests. Clients are not reused, because the fault `recover`
-/// may have created a new cluster, which refuses clients of the old one.
-fn driver(endpoints: &[String], slowdown: &Slowdown) -> Result<Driver, Failure> {
-    let timeout = slowdown.extend(super::STATUS_TIMEOUT);
-    Driver::new(endpoints, Options::default().with_timeout(timeout)).map_err(cannot_ask)
+/// Returns the name of the node that a majority of the voters follow. It finds a leader that chaos
+/// cannot ask, because a fault has cut it off from its clients.
+fn leader_by_hearsay(overview: &Overview) -> Option<String> {
+    let voters = Vec::from_iter(overview.rows.iter().filter(|row| row.is_voter()));
+    let statuses = voters.iter().filter_map(|row| row.status());
+    let current = statuses.filter(|status| Some(status.term) == overview.term());
+    let followed = Vec::from_iter(current.filter_map(|status| status.leader));
+    (2 * followed.len() > voters.len()).then(|| overview.name_of(followed[0]))
+}
+
+pub(super) fn cannot_ask(error: ClerkError) -> Failure {
+    Exit::Io.with_message(format!("cannot read the status of the nodes: {error}"))
 }
 
 impl Health {
-    fn of_kvraft(overview: &Overview, endpoints: &[String]) -> Health {
-        let node = |address: &String| {
-            let row = overview.rows.iter().find(|row| row.address == *address);
+    fn of_kvraft(overview: &Overview, names: &[String]) -> Health {
+        let node = |name: &String| {
+            let row = overview.rows.iter().find(|row| row.name() == name);
             let status = row.and_then(|row| row.status());
             NodeHealth {
                 role: row.map(|row| row.role().to_string()),
@@ -123,7 +228,7 @@ impl Health {
             verdict: overview.verdict.name(),
             headline: overview.headline(),
             leader: overview.leader.map(|id| overview.name_of(id)),
-            nodes: endpoints.iter().map(node).collect(),
+            nodes: names.iter().map(node).collect(),
         }
     }
 

@@ -1,22 +1,25 @@
 //! The targets of a fault: by name, by role, by number.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 use fastrand::Rng;
+
+use super::aim::Link;
 
 /// The nodes or client hosts at which a fault is aimed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
     /// The leader that a majority follows.
     Leader,
-    /// One node that is not the leader.
+    /// One voter that is not the leader.
     Follower,
     /// Any one node.
     One,
-    /// As many random nodes as the cluster can lose while it keeps a majority.
+    /// As many random voters as the cluster can lose while it keeps a majority.
     Minority,
-    /// Just over half of the nodes, chosen at random.
+    /// Just over half of the voters, chosen at random.
     Majority,
     /// Every node.
     All,
@@ -29,12 +32,50 @@ pub(crate) enum Target {
 /// The target keywords, as error messages list them.
 const WORDS: &str = "leader, follower, one, minority, majority, all, clients";
 
-/// The hosts among which a target is resolved.
-pub(crate) struct Topology<'a> {
-    pub(crate) nodes: &'a [String],
-    pub(crate) clients: &'a [String],
-    /// The index of the leader in `nodes`, if there is a leader.
-    pub(crate) leader: Option<usize>,
+/// The hosts of a cluster. Everywhere else, a host is its index in this list: the voters come
+/// first, then the learners, then the hosts of clients.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Layout {
+    pub(crate) names: Vec<String>,
+    /// The number of voters and learners.
+    pub(crate) nodes: usize,
+    pub(crate) voters: usize,
+}
+
+impl Layout {
+    /// Returns the layout of a cluster that chaos starts: the voters `n1`, `n2` and so on, and the
+    /// client hosts `c1`, `c2` and so on.
+    pub(crate) fn numbered(nodes: usize, clients: usize) -> Layout {
+        let names = |prefix, count| (1..=count).map(move |number| format!("{prefix}{number}"));
+        Layout {
+            names: names("n", nodes).chain(names("c", clients)).collect(),
+            nodes,
+            voters: nodes,
+        }
+    }
+
+    pub(crate) fn node_names(&self) -> &[String] {
+        &self.names[..self.nodes]
+    }
+
+    pub(crate) fn clients(&self) -> Range<usize> {
+        self.nodes..self.names.len()
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|known| known == name)
+    }
+
+    pub(crate) fn names_of(&self, hosts: &[usize]) -> Vec<String> {
+        hosts.iter().map(|host| self.names[*host].clone()).collect()
+    }
+
+    /// Returns all links that carry traffic, which those between two clients do not.
+    pub(crate) fn links(&self) -> impl Iterator<Item = Link> {
+        let count = self.names.len();
+        let pairs = (0..count).flat_map(move |from| (0..count).map(move |to| (from, to)));
+        pairs.filter(|(from, to)| from != to && *from.min(to) < self.nodes)
+    }
 }
 
 impl Target {
@@ -43,59 +84,46 @@ impl Target {
         matches!(self, Target::Leader | Target::Follower)
     }
 
-    /// Returns the names of the hosts that this target stands for, in the cluster's order.
+    /// Returns the hosts that this target stands for, in the cluster's order.
     ///
     /// # Errors
     ///
     /// A name is unknown, the leader is needed but unknown, or no host matches.
     pub(crate) fn resolve(
         &self,
-        topology: &Topology<'_>,
+        layout: &Layout,
+        leader: Option<usize>,
         random: &mut Rng,
-    ) -> Result<Vec<String>, String> {
-        let nodes = topology.nodes;
-        let mut drawn = |count: usize| {
-            let mut numbers: Vec<usize> = (0..nodes.len()).collect();
-            random.shuffle(&mut numbers);
-            numbers.truncate(count);
-            numbers.sort_unstable();
-            numbers.into_iter().map(|number| nodes[number].clone()).collect::<Vec<_>>()
+    ) -> Result<Vec<usize>, String> {
+        let mut drawn = |count: usize, among: usize| {
+            let mut hosts = Vec::from_iter(0..among);
+            random.shuffle(&mut hosts);
+            hosts.truncate(count);
+            hosts.sort_unstable();
+            hosts
         };
-        let leader = || topology.leader.ok_or_else(|| "there is no leader".to_owned());
+        let leader = leader.ok_or("there is no leader");
+        let voters = layout.voters;
         let found = match self {
-            Target::Leader => vec![nodes[leader()?].clone()],
+            Target::Leader => vec![leader?],
             Target::Follower => {
-                let leader = leader()?;
-                let others: Vec<&String> = nodes
-                    .iter()
-                    .enumerate()
-                    .filter(|(number, _)| *number != leader)
-                    .map(|(_, name)| name)
-                    .collect();
-                random.choice(others).cloned().into_iter().collect()
+                let leader = leader?;
+                let others = Vec::from_iter((0..voters).filter(|node| *node != leader));
+                random.choice(others).into_iter().collect()
             }
-            Target::One => drawn(1),
-            Target::Minority => drawn((nodes.len() - 1) / 2),
-            Target::Majority => drawn(nodes.len() / 2 + 1),
-            Target::All => nodes.to_vec(),
-            Target::Clients => topology.clients.to_vec(),
+            Target::One => drawn(1, layout.nodes),
+            Target::Minority => drawn(voters.saturating_sub(1) / 2, voters),
+            Target::Majority => drawn(voters / 2 + 1, voters),
+            Target::All => (0..layout.nodes).collect(),
+            Target::Clients => layout.clients().collect(),
             Target::Named(names) => {
-                let is_unknown =
-                    |name: &&String| !nodes.contains(name) && !topology.clients.contains(name);
-                if let Some(unknown) = names.iter().find(is_unknown) {
-                    let known: Vec<&str> =
-                        nodes.iter().chain(topology.clients).map(String::as_str).collect();
-                    return Err(format!(
-                        "unknown host {unknown}: choose from {}; or {WORDS}",
-                        known.join(", ")
-                    ));
+                if let Some(unknown) = names.iter().find(|name| layout.find(name).is_none()) {
+                    let known = layout.names.join(", ");
+                    return Err(format!("unknown host {unknown}: choose from {known}; or {WORDS}"));
                 }
-                // In the order of the cluster, and each host only once, even if it is named twice.
-                nodes
-                    .iter()
-                    .chain(topology.clients)
-                    .filter(|name| names.contains(name))
-                    .cloned()
+                // Each host only once, even if it is named twice.
+                (0..layout.names.len())
+                    .filter(|host| names.contains(&layout.names[*host]))
                     .collect()
             }
         };
@@ -148,11 +176,21 @@ mod tests {
     use super::*;
 
     fn resolve(target: &str, leader: Option<usize>) -> Result<Vec<String>, String> {
-        let nodes: Vec<String> = (1..=5).map(|number| format!("n{number}")).collect();
-        let clients = ["c1".to_owned()];
-        target
-            .parse::<Target>()?
-            .resolve(&Topology { nodes: &nodes, clients: &clients, leader }, &mut Rng::with_seed(3))
+        let layout = Layout::numbered(5, 1);
+        let hosts = target.parse::<Target>()?.resolve(&layout, leader, &mut Rng::with_seed(3))?;
+        Ok(layout.names_of(&hosts))
+    }
+
+    #[test]
+    fn learners_are_no_followers_and_no_part_of_a_minority_or_majority() {
+        let layout = Layout { voters: 3, ..Layout::numbered(5, 1) };
+        for (target, count) in [(Target::Follower, 1), (Target::Minority, 1), (Target::Majority, 2)]
+        {
+            for seed in 0..20 {
+                let hosts = target.resolve(&layout, Some(0), &mut Rng::with_seed(seed)).unwrap();
+                assert!(hosts.len() == count && hosts.iter().all(|host| *host < 3), "{target}");
+            }
+        }
     }
 
     #[test]

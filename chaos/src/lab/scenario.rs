@@ -97,7 +97,7 @@ mod tests {
         let args = RunArgs { scenario: Some(path.to_path_buf()), ..RunArgs::default() };
         let read = |text: String| {
             std::fs::write(&path, &text).expect("a file");
-            Scenario::new(&args, None).expect(&text)
+            Scenario::new(&args, None, None).expect(&text)
         };
         for case in cases::all().iter().filter(|case| case.scenario.is_some()) {
             for is_short in [false, true] {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use crate::consent::Consent;
 use crate::host::network::{Backend, HOSTS_MAX};
 use crate::host::volume::Volume;
 use crate::system::SystemArgs;
@@ -18,6 +19,10 @@ const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Show which faults this machine supports. Exits 5 if it cannot start a cluster at all.
+    ///
+    /// With --cluster, it checks a deployed cluster and each of its hosts instead, and exits 0 only
+    /// if all support every fault. It changes no key and injects no fault, but for a moment it adds
+    /// firewall rules that count packets.
     Doctor(DoctorArgs),
     /// Start a cluster of real nodes, each on its own host, and leave it running.
     ///
@@ -36,9 +41,15 @@ pub(crate) enum Command {
     /// WHO is leader, follower, one, minority, majority, all, n1, or n1,n2. With a client host such
     /// as c1, kill, restart, pause and partition hit the commands of `chaos exec`. Exits 4 if there
     /// is no target at the moment, 5 if this host does not support the fault.
+    ///
+    /// With --cluster, it shows its plan and asks first. There, --for waits for the end of the fault
+    /// and prints its effect, and a fault without --for ends after ten minutes at most.
     #[command(after_help = inject_help())]
     Inject(InjectArgs),
     /// Undo all faults, or one by its number, and print the effect that each had.
+    ///
+    /// With --cluster, it also checks that the nodes answer again. It can be repeated, from any
+    /// machine that has the file.
     Heal(HealArgs),
     /// Show the nodes with their roles and terms, and the active faults.
     Status(StatusArgs),
@@ -59,7 +70,16 @@ pub(crate) struct DirArgs {
 }
 
 #[derive(Args)]
+pub(crate) struct ClusterArgs {
+    /// The file that describes a deployed cluster, to act on that one. See docs/testing/deployed.md.
+    #[arg(id = "cluster", long, alias = "nodes", value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+}
+
+#[derive(Args)]
 pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
     /// Print one JSON object per line.
     #[arg(long)]
     pub(crate) json: bool,
@@ -138,19 +158,21 @@ pub(crate) struct InjectArgs {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Inject the fault into an existing cluster that this file describes, instead of one that
-    /// chaos started. See docs/testing/chaos.md.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) nodes: Option<PathBuf>,
-    /// With --nodes: allow chaos to stop processes and to change the firewall of this host.
-    #[arg(long, requires = "nodes")]
-    pub(crate) yes_on_this_host: bool,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    #[command(flatten)]
+    pub(crate) consent: Consent,
 }
 
 #[derive(Args)]
 pub(crate) struct HealArgs {
     #[command(flatten)]
     pub(crate) dir: DirArgs,
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
+    /// On a host of a deployed cluster: undo all faults that this machine has.
+    #[arg(long, conflicts_with_all = ["cluster", "id"])]
+    pub(crate) this_host: bool,
     /// The number of the fault, as `chaos status` shows it [default: all faults]
     pub(crate) id: Option<u64>,
     /// Print JSON, one line per fault.
@@ -160,6 +182,8 @@ pub(crate) struct HealArgs {
 
 #[derive(Args)]
 pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterArgs,
     #[command(flatten)]
     pub(crate) dir: DirArgs,
     /// Print JSON.
@@ -178,6 +202,10 @@ pub(crate) struct CleanArgs {
 
 #[derive(Subcommand)]
 pub(crate) enum Internal {
+    /// Acts for a controller on the host of a deployed node.
+    Agent,
+    /// Undoes a fault of such a host at its deadline.
+    Guard { dir: PathBuf },
     /// The first process of a pid namespace.
     Hold,
     /// Tries one facility.
@@ -203,7 +231,7 @@ fn count(text: &str) -> Result<usize, String> {
 
 /// Parses the duration of `--for` or `--wait`. It is bounded, so that adding it to a clock cannot
 /// overflow.
-fn bounded_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn bounded_duration(text: &str) -> Result<Duration, String> {
     let time = cli::parse_duration(text).map_err(|error| error.to_string())?;
     if !time.is_zero() && time <= DURATION_MAX {
         Ok(time)
@@ -217,7 +245,7 @@ fn inject_help() -> String {
         crate::fault::ALL.iter().map(|(_, usage)| format!("  {usage}")).collect();
     format!(
         "Faults:\n{}\n\nExamples:\n  chaos inject partition n1,n2\n  chaos inject loss 10% n2 \
-         --for 30s\n  chaos inject -- clock-skew n1 -1h",
+         --for 30s\n  chaos inject -- clock-skew n1 -1h\n  chaos inject --cluster chaos.toml kill leader --for 10s",
         lines.join("\n")
     )
 }

@@ -14,10 +14,9 @@ use nix::unistd::Pid;
 
 use super::args::CleanArgs;
 use super::control::{Connection, Request, SOCKET};
-use crate::cluster::{PID, lock};
+use crate::cluster::local::PID;
+use crate::cluster::lock;
 use crate::exit::{Exit, Failure};
-use crate::external;
-use crate::fault::effect::Effect;
 use crate::journal::{self, Journal, MARK, Undo};
 
 /// How long a killed `chaos` may take to end: the kernel has to remove its interfaces.
@@ -66,42 +65,17 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
             }
         }
     }
-    let mut effect = Effect::default();
-    let mut failures = Vec::new();
+    // Files are restored in order, because a name may have been used for another file since.
     for (id, undo) in &open {
-        // Files are restored in order, because a name may have been used for another file since.
-        if !failures.is_empty() && !undo.is_external() {
-            continue;
-        }
-        match undo.files().map_err(cannot("restore files")).and_then(|()| external::undo(undo)) {
-            Ok(done) => effect = effect.with(&done),
-            // It can be tried again, and does not prevent the other steps.
-            Err(failure) => {
-                failures.push(failure);
-                continue;
-            }
-        }
+        undo.files().map_err(cannot("restore files"))?;
         match undo {
             Undo::EndMarked(_) => {}
             Undo::MoveBack { to, .. } => writeln!(out, "restored {}", to.display())?,
             Undo::PutBack { file, .. } => {
                 writeln!(out, "restored the content of {}", file.display())?
             }
-            Undo::Resume { pid, .. } => writeln!(out, "resumed process {pid}")?,
-            Undo::Start { unit, command, .. } => writeln!(
-                out,
-                "started {}",
-                unit.as_ref().or(command.as_ref()).map_or("", String::as_str)
-            )?,
-            Undo::DropRule { comment, .. } => writeln!(out, "removed the firewall rule {comment}")?,
         }
         journal.end(*id).map_err(cannot("write the undo journal"))?;
-    }
-    if !effect.is_nothing() {
-        external::note_end(dir, &effect);
-    }
-    if let Some(failure) = Failure::of_all(failures) {
-        return Err(failure);
     }
     if had_cluster {
         for entry in std::fs::read_dir(dir).map_err(cannot("read the directory"))? {

@@ -11,7 +11,7 @@ use cli::words::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure, Reply};
 
 /// The name of the supervisor's socket in the cluster's directory.
 pub(super) const SOCKET: &str = "control";
@@ -36,36 +36,6 @@ pub(super) enum Request {
     Down,
 }
 
-#[derive(Serialize, Deserialize, Debug)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Reply {
-    Done(Value),
-    Failed { code: u8, message: String },
-}
-
-impl Reply {
-    pub(super) fn of(outcome: Result<Value, Failure>) -> Reply {
-        match outcome {
-            Ok(value) => Reply::Done(value),
-            Err(failure) => {
-                Reply::Failed { code: failure.exit as u8, message: failure.to_string() }
-            }
-        }
-    }
-
-    pub(super) fn outcome(self) -> Result<Value, Failure> {
-        match self {
-            Reply::Done(value) => Ok(value),
-            Reply::Failed { code, message } => Err(exit(code).with_message(message)),
-        }
-    }
-}
-
-fn exit(code: u8) -> Exit {
-    let known = [Exit::Late, Exit::Inconclusive, Exit::Unsupported, Exit::Usage, Exit::Io];
-    known.into_iter().find(|exit| *exit as u8 == code).unwrap_or(Exit::Internal)
-}
-
 /// A connection to a supervisor.
 pub(super) struct Connection {
     stream: BufReader<UnixStream>,
@@ -81,7 +51,8 @@ impl Connection {
         let shown = quote(dir.as_os_str().as_encoded_bytes());
         let none = || {
             Exit::Usage.with_message(format!(
-                "no cluster is up in {shown}: `chaos up --dir {shown}` starts one"
+                "no cluster is up in {shown}: `chaos up --dir {shown}` starts one. For a deployed \
+                 cluster, give inject, heal and status the option --cluster FILE"
             ))
         };
         let directory = File::open(dir).map_err(|_| none())?;

@@ -11,6 +11,8 @@ use nix::mount::{MsFlags, mount};
 use serde::Serialize;
 
 use super::args::DoctorArgs;
+use crate::cluster::deployed::Deployed;
+use crate::cluster::deployed::file::ClusterFile;
 use crate::exit::{Exit, Failure};
 use crate::host::bridge::Bridge;
 use crate::host::clock::{self, Clock, Gauge};
@@ -50,7 +52,7 @@ const PROBES: [Probe; 10] = [
 /// The result of testing one feature of the host.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Finding {
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     pub(crate) works: bool,
     pub(crate) found: String,
     /// The faults and functions that are unavailable without this feature.
@@ -58,10 +60,36 @@ pub(crate) struct Finding {
 }
 
 pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
+    if let Some(file) = &args.cluster.file {
+        return examine_deployed(file, args.json);
+    }
     let findings = examine(args.kvnode.as_deref());
+    print(&findings, args.json)?;
+    let has = |name: &str| findings.iter().any(|finding| finding.name == name && finding.works);
+    let can = ["namespaces", "processes", "kvnode"].into_iter().all(has)
+        && (has("tun") || (has("bridge") && has("iptables")));
+    Ok(if can { Exit::Passed } else { Exit::Unsupported })
+}
+
+/// Checks a deployed cluster, and returns the exit code of the first check that fails.
+fn examine_deployed(file: &Path, as_json: bool) -> Result<Exit, Failure> {
+    let checks = Deployed::new(ClusterFile::read(file)?).examine();
+    let failure = checks.iter().find_map(|check| check.outcome.as_ref().err());
+    let exit = failure.map_or(Exit::Passed, |failure| failure.exit);
+    let findings = checks.into_iter().map(|check| Finding {
+        name: check.name,
+        works: check.outcome.is_ok(),
+        found: check.outcome.unwrap_or_else(|failure| failure.to_string()),
+        lost: check.needed_for,
+    });
+    print(&Vec::from_iter(findings), as_json)?;
+    Ok(exit)
+}
+
+fn print(findings: &[Finding], as_json: bool) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    for finding in &findings {
-        if args.json {
+    for finding in findings {
+        if as_json {
             writeln!(
                 out,
                 "{}",
@@ -74,17 +102,14 @@ pub(super) fn doctor(args: &DoctorArgs) -> Result<Exit, Failure> {
         let lost = if *works { String::new() } else { format!("; needed for {lost}") };
         writeln!(out, "{name:<18}  {:<3}  {found}{lost}", if *works { "yes" } else { "no" })?;
     }
-    let has = |name: &str| findings.iter().any(|finding| finding.name == name && finding.works);
-    let can = ["namespaces", "processes", "kvnode"].into_iter().all(has)
-        && (has("tun") || (has("bridge") && has("iptables")));
-    Ok(if can { Exit::Passed } else { Exit::Unsupported })
+    Ok(())
 }
 
 /// Tests every feature of the host, and the `kvnode` program.
 pub(crate) fn examine(kvnode: Option<&Path>) -> Vec<Finding> {
     let attempt = |probe: &Probe| {
         let (works, found) = in_a_process(probe.name);
-        Finding { name: probe.name, works, found, lost: probe.lost }
+        Finding { name: probe.name.into(), works, found, lost: probe.lost }
     };
     let mut findings: Vec<Finding> = PROBES.iter().map(attempt).collect();
     let (works, found) = match program(kvnode) {
@@ -92,7 +117,7 @@ pub(crate) fn examine(kvnode: Option<&Path>) -> Vec<Finding> {
         Err(why) => (false, why),
     };
     findings.push(Finding {
-        name: "kvnode",
+        name: "kvnode".into(),
         works,
         found,
         lost: "everything: no cluster can be started",

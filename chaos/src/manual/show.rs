@@ -1,4 +1,4 @@
-//! Formats the supervisor's JSON replies as text.
+//! Formats faults and the status of a cluster, which are given as JSON, as text.
 
 use std::fmt::Write as _;
 
@@ -63,25 +63,6 @@ pub(super) fn healed(fault: &Value) -> String {
         names(fault),
         whole_effect(&fault["effect"])
     )
-}
-
-/// Formats a fault of nodes that chaos did not start. It is *active* until it is undone, and then
-/// *healed*. A fault that needs no undoing, such as a restart, is *done*.
-pub(super) fn external(line: &Value) -> String {
-    let whom = if list(&line["targets"]).is_empty() {
-        String::new()
-    } else {
-        format!(" ({})", names(line))
-    };
-    match (&line["effect"], &line["over"]) {
-        (Value::Null, Value::Null) => {
-            format!("active: {}{whom}; `chaos heal` undoes it", word(&line["fault"]))
-        }
-        (Value::Null, done) => {
-            format!("done: {}{whom}: {}", word(&line["fault"]), whole_effect(done))
-        }
-        (done, _) => format!("healed: {}{whom}: {}", word(&line["fault"]), whole_effect(done)),
-    }
 }
 
 fn whole_effect(done: &Value) -> String {
@@ -159,18 +140,6 @@ mod tests {
                         s, 0.5 s left: stopped_ms 1230\nfault 5: loss 1% n2 (n2) for 0.2 s: \
                         nothing yet\n";
         assert_eq!(shown, expected);
-    }
-
-    #[test]
-    fn an_external_fault_is_shown_as_active_healed_or_done() {
-        let shown = |more: &str, effect: Value| {
-            let mut line = json!({"fault": "restart n1", "targets": ["n1"]});
-            line[more] = effect;
-            external(&line)
-        };
-        assert_eq!(shown("x", Value::Null), "active: restart n1 (n1); `chaos heal` undoes it");
-        assert_eq!(shown("effect", json!({"killed": 1})), "healed: restart n1 (n1): killed 1");
-        assert_eq!(shown("over", json!({"killed": 1})), "done: restart n1 (n1): killed 1");
     }
 
     #[test]

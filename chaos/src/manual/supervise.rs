@@ -8,16 +8,18 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use launcher::describe_exit;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
 use serde_json::{Value, json};
 
 use super::args::UpArgs;
-use super::control::{Reply, Request, SOCKET};
-use crate::cluster::{Cluster, Options};
-use crate::exit::{Exit, Failure};
+use super::control::{Request, SOCKET};
+use crate::cluster::Cluster;
+use crate::cluster::active::Until;
+use crate::cluster::local::Options;
+use crate::exit::{Exit, Failure, Reply};
 use crate::fault::Fault;
+use crate::process::Process;
 
 /// The interval at which the supervisor looks for nodes that have exited and faults that are due to
 /// be healed.
@@ -27,41 +29,9 @@ const REQUEST_WAIT: Duration = Duration::from_secs(10);
 
 struct Supervisor {
     cluster: Cluster,
-    backend: String,
     seed: u64,
     /// The process of `--with`, whose exit stops the cluster.
     with: Option<Process>,
-}
-
-/// A process that is not our child.
-struct Process {
-    stat: String,
-    /// The start time of the process, which distinguishes it from a later process with the same id.
-    begun: String,
-}
-
-impl Process {
-    fn of(pid: u32) -> Result<Process, Failure> {
-        let stat = format!("/proc/{pid}/stat");
-        let begun = start_time(&stat).ok_or_else(|| {
-            Exit::Usage.with_message(format!("--with {pid}: there is no such process"))
-        })?;
-        Ok(Process { stat, begun })
-    }
-
-    fn has_ended(&self) -> bool {
-        start_time(&self.stat).as_ref() != Some(&self.begun)
-    }
-}
-
-/// Returns the start time of a process, or `None` if it has ended, even if its parent has not
-/// waited for it yet.
-fn start_time(stat: &str) -> Option<String> {
-    let stat = std::fs::read_to_string(stat).ok()?;
-    // 42 (name) S 1 ...: the name is whatever stands between the first and the last parenthesis;
-    // the start is the 22nd field.
-    let rest: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    (rest[0] != "Z").then(|| rest.get(19).map(|field| (*field).to_owned()))?
 }
 
 pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
@@ -86,7 +56,12 @@ pub(super) fn supervise(args: UpArgs) -> Result<Exit, Failure> {
 }
 
 fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
-    let with = args.with.map(Process::of).transpose()?;
+    let find = |pid: u32| {
+        let missing =
+            || Exit::Usage.with_message(format!("--with {pid}: there is no such process"));
+        Process::find(pid.cast_signed()).ok_or_else(missing)
+    };
+    let with = args.with.map(find).transpose()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
     let options = Options {
         kvnode: args.kvnode,
@@ -105,10 +80,9 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
     };
     let mut cluster = Cluster::start(options, args.system.load()?)?;
     cluster.set_up(args.wait)?;
-    let backend = cluster.network().backend().to_string();
     let listener = listen(&args.dir)
         .map_err(|error| Exit::Io.with_message(format!("cannot listen to commands: {error}")))?;
-    Ok((Supervisor { cluster, backend, seed, with }, listener))
+    Ok((Supervisor { cluster, seed, with }, listener))
 }
 
 fn listen(dir: &Path) -> io::Result<UnixListener> {
@@ -147,7 +121,7 @@ impl Supervisor {
                 // Keep serving, so that the remaining faults can still be healed.
                 let _ = writeln!(io::stderr(), "chaos: {failure}");
             }
-            if self.with.as_ref().is_some_and(Process::has_ended) {
+            if self.with.is_some_and(Process::has_ended) {
                 self.cluster.stop()?;
                 remove_socket(dir);
                 return Ok(Exit::Passed);
@@ -182,7 +156,9 @@ impl Supervisor {
         match request {
             Request::Inject { words, lasts_ms } => {
                 let fault = Fault::parse(&words).map_err(|why| Exit::Usage.with_message(why))?;
-                let injected = self.cluster.inject(&fault, lasts_ms.map(Duration::from_millis))?;
+                let until =
+                    lasts_ms.map(Duration::from_millis).map_or(Until::Healed, Until::Elapsed);
+                let injected = self.cluster.inject(&fault, until)?;
                 serde_json::to_value(injected).map_err(internal)
             }
             Request::Heal { id: Some(id) } => {
@@ -201,57 +177,37 @@ impl Supervisor {
         self.cluster.turn()?;
         // Nodes may take seconds to answer, and `chaos status` must not prolong faults.
         let monitor = self.cluster.monitor().clone();
+        let names = self.cluster.layout().node_names().to_vec();
         let (sender, answer) = mpsc::channel();
-        std::thread::spawn(move || sender.send(monitor.health()));
+        std::thread::spawn(move || sender.send(monitor.health(&names)));
         let health = loop {
             match answer.recv_timeout(Duration::from_millis(TURN_MS.into())) {
                 Ok(health) => break health?,
                 Err(_) => self.cluster.turn()?,
             }
         };
-        let faults = self.cluster.faults_with_effects()?;
-        let hosts = self.cluster.network().hosts();
-        let mut nodes = Vec::new();
-        for ((node, host), health) in self.cluster.nodes().iter().zip(hosts).zip(&health.nodes) {
-            let ended = node.failed().map(describe_exit);
-            let process =
-                if ended.is_some() { "ended".to_owned() } else { node.state().to_string() };
-            nodes.push(json!({
-                "name": node.name, "process": process, "ended": ended, "pid": node.pid(),
-                "address": host.address, "client_addr": node.client_addr,
-                "peer_addr": node.peer_addr, "http_addr": node.http_addr,
-                "log": node.log_file, "data": node.data_dir,
-                "role": health.role, "term": health.term, "applied_index": health.applied_index,
-                "commit_index": health.commit_index,
-            }));
-        }
-        let clients: Vec<_> =
-            hosts[nodes.len()..hosts.len() - 1].iter().map(|host| &host.name).collect();
-        let system =
-            self.cluster.runner().map_or("kvraft", |runner| &runner.deployment.system.name);
-        Ok(json!({
-            "nodes": nodes, "headline": health.headline, "verdict": health.verdict,
-            "leader": health.leader, "faults": faults, "endpoints": self.cluster.endpoints(),
-            "backend": self.backend, "seed": self.seed, "pid": std::process::id(),
-            "clients": clients, "system": system,
-        }))
+        let mut status = super::status::describe(&mut self.cluster, &health)?;
+        status["seed"] = json!(self.seed);
+        status["pid"] = json!(std::process::id());
+        Ok(status)
     }
 
     fn namespaces_of(&self, name: &str) -> Result<Value, Failure> {
-        let network = self.cluster.network();
+        let local = self.cluster.local().expect("we have started it");
+        let network = local.network();
         let found = network.find(name).ok_or_else(|| {
             let known: Vec<&str> = network.hosts().iter().map(|host| host.name.as_str()).collect();
             Exit::Usage.with_message(format!("unknown host {name}: try {}", known.join(", ")))
         })?;
         let http: Vec<_> =
-            self.cluster.nodes().iter().filter_map(|node| node.http_addr.as_deref()).collect();
+            local.nodes().iter().filter_map(|node| node.http_addr.as_deref()).collect();
         let us = std::process::id();
         Ok(json!({
             "user": format!("/proc/{us}/ns/user"), "mount": format!("/proc/{us}/ns/mnt"),
                 "network": network.hosts()[found].network.path(),
-            "processes": format!("/proc/{}/ns/pid", self.cluster.holder()),
-                "endpoints": self.cluster.endpoints(),
-            "mark": self.cluster.mark(), "http": http.join(","),
+            "processes": format!("/proc/{}/ns/pid", local.holder()),
+                "endpoints": self.cluster.monitor().contact.endpoints.join(","),
+            "mark": local.mark(), "http": http.join(","),
             "is_held": self.cluster.is_held(found),
         }))
     }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::workload::Workload;
+use crate::consent::Consent;
 use crate::system::SystemArgs;
 
 #[derive(Args, Default)]
@@ -14,13 +15,20 @@ pub(crate) struct RunArgs {
     pub(crate) scenario: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) system: SystemArgs,
+    /// Test the deployed cluster that this file describes, instead of starting one. See
+    /// docs/testing/deployed.md
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["system", "nodes", "disk", "kvnode", "other_kvnode"])]
+    pub(crate) cluster: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) consent: Consent,
     /// Number of nodes [default: 5]
-    #[arg(long)]
+    #[arg(long, value_parser = node_count)]
     pub(crate) nodes: Option<usize>,
     /// How long to run the workload and inject faults [default: 60s]
     #[arg(long, value_parser = cli::parse_duration)]
     pub(crate) time: Option<std::time::Duration>,
-    /// Kinds of faults to draw from, or `all` [default:
+    /// Kinds of faults to draw from, `all` or `none` [default:
     /// kill,restart,crash-loop,pause,partition,one-way,loss,reset]
     #[arg(long, value_delimiter = ',')]
     pub(crate) faults: Option<Vec<String>>,
@@ -30,7 +38,8 @@ pub(crate) struct RunArgs {
     /// Number of clients [default: 16]
     #[arg(long)]
     pub(crate) clients: Option<usize>,
-    /// Requests per second of all clients together, or 0 for no limit [default: 2000]
+    /// Requests per second of all clients together, or 0 for no limit [default: 2000; with
+    /// --cluster, 500]
     #[arg(long)]
     pub(crate) rate: Option<u32>,
     /// Fail the run if no write succeeds for this long although a majority is up and connected
@@ -42,6 +51,10 @@ pub(crate) struct RunArgs {
     /// sync=1ms,read=1ms,rate=125MiB,ops=3000, or some of these with other values
     #[arg(long, value_name = "SPEED")]
     pub(crate) disk: Option<String>,
+    /// See the checker at work: clients accept stale answers to their reads, but record them as
+    /// current ones, so the run should end with a violation
+    #[arg(long, conflicts_with = "system")]
+    pub(crate) stale_reads: bool,
     /// The seed for faults and requests [default: a random one, which is printed]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
@@ -67,4 +80,11 @@ pub(crate) struct ReplayArgs {
     /// The kvnode program [default: the one of that run]
     #[arg(long)]
     pub(crate) kvnode: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) consent: Consent,
+}
+
+fn node_count(text: &str) -> Result<usize, &'static str> {
+    text.parse()
+        .map_err(|_| "expected a number; the file of a deployed cluster goes after --cluster")
 }

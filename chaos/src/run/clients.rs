@@ -19,10 +19,11 @@ use std::time::{Duration, Instant};
 
 use checker::{Op, Outcome};
 use clerk::internal::{Request, adaptive_if_default};
-use clerk::{Clerk, ClerkError, Options, ResumeToken};
+use clerk::{Clerk, ClerkError, ResumeToken};
 use fastrand::Rng;
 #[cfg(feature = "kubernetes")]
 use parking_lot::{Mutex, MutexGuard};
+use wire::Query;
 
 use super::events::{Event, EventKind};
 use super::perform::{Ended, now_ns, perform_request, settle};
@@ -31,6 +32,7 @@ use super::recording_stats::STALE_SINCE_NS;
 #[cfg(feature = "kubernetes")]
 use super::watches::Judge;
 use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
+use crate::cluster::health::Contact;
 
 /// The options of all clients of a run.
 #[derive(Clone)]
@@ -42,8 +44,14 @@ pub(crate) struct ClientOptions {
     /// The checker to which the clients of the workload `kubernetes` report.
     #[cfg(feature = "kubernetes")]
     pub(crate) judge: Arc<Mutex<Judge>>,
-    /// `HOST:PORT` of every node.
-    pub(crate) endpoints: Vec<String>,
+    pub(crate) contact: Contact,
+    /// The prefix of all keys and locks. It is empty if the cluster has no other clients.
+    pub(crate) prefix: String,
+    /// Whether clients resend each write of unknown outcome until they learn its result. The
+    /// checker needs that if there are no apply traces to tell it where such a write belongs.
+    pub(crate) settles_all: bool,
+    /// Whether clients ask for stale values, but record them as current ones.
+    pub(crate) stale_reads: bool,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
     /// The requests per second of all clients together, or `None` for no limit.
@@ -105,7 +113,8 @@ impl Clients {
         for number in 0..options.clients {
             let client = Client {
                 script: Script::new(options.workload, number, options.seed, Arc::clone(&rotation))
-                    .with_keys(options.keys),
+                    .with_keys(options.keys)
+                    .with_prefix(&options.prefix),
                 number,
                 incarnation: 0,
                 rng: Rng::with_seed(options.seed.wrapping_add(number as u64 * 7919)),
@@ -191,11 +200,11 @@ struct Unsettled {
 }
 
 /// Returns the address of a node that answers in time, and says that it leads.
-fn leader_among(endpoints: &[String], request_timeout: Duration) -> Option<String> {
+fn leader_among(contact: &Contact, request_timeout: Duration) -> Option<String> {
     let timeout = (request_timeout / 10).max(Duration::from_millis(100));
-    let mut driver =
-        clerk::internal::Driver::new(endpoints, Options::default().with_timeout(timeout)).ok()?;
-    endpoints
+    let mut driver = contact.driver(timeout).ok()?;
+    contact
+        .endpoints
         .iter()
         .find(|address| driver.status(address).is_ok_and(|status| status.leader == Some(status.id)))
         .cloned()
@@ -260,10 +269,13 @@ impl Client {
                 // versions
                 self.script.forget();
             }
-            let NextCall { call, request } = self.script.next();
+            let NextCall { call, mut request } = self.script.next();
             // A stale read may show the state of any earlier moment.
             let begun =
                 if is_stale(&request) { STALE_SINCE_NS } else { now_ns(self.options.start) };
+            if let Request::Read(Query::Get { stale, .. }) = &mut request {
+                *stale |= self.options.stale_reads;
+            }
             let ended = perform_request(&clerk, &call, request.clone(), self.options.timeout);
             let needs_new_clerk = ended.outcome == Outcome::Unknown || ended.is_refused;
             knows_cluster =
@@ -320,18 +332,16 @@ impl Client {
     /// each one in the workload `large`, is made to avoid the current leader, so that its requests
     /// go through followers.
     fn clerk(&mut self) -> Result<Clerk, String> {
-        let mut endpoints = self.options.endpoints.clone();
-        self.rng.shuffle(&mut endpoints);
+        let mut contact = self.options.contact.clone();
+        self.rng.shuffle(&mut contact.endpoints);
         let avoids_leader = self.number % 4 == 3 || self.options.workload == Workload::Large;
         let excluded = Vec::from_iter(
-            (avoids_leader && endpoints.len() >= 3)
-                .then(|| leader_among(&endpoints, self.options.timeout))
+            (avoids_leader && contact.endpoints.len() >= 3)
+                .then(|| leader_among(&contact, self.options.timeout))
                 .flatten(),
         );
-        let options = Options::default()
-            .with_timeout(adaptive_if_default(self.options.timeout))
-            .with_excluded(excluded);
-        Clerk::new(endpoints, options).map_err(|error: ClerkError| error.to_string())
+        contact.options.excluded = excluded;
+        contact.clerk(adaptive_if_default(self.options.timeout)).map_err(|error| error.to_string())
     }
 
     /// Records a finished request, or keeps a write of unknown outcome in order to resend it later
@@ -348,8 +358,10 @@ impl Client {
                 op.version.as_ref().map_or(&ended.versions, std::slice::from_ref),
             );
         }
+        let mut settles =
+            || self.options.settles_all || self.options.workload.settles(&mut self.rng);
         match ended.token {
-            Some(token) if self.options.workload.settles(&mut self.rng) && !op.call.is_read() => {
+            Some(token) if settles() && !op.call.is_read() => {
                 let due = Instant::now() + SETTLE_AFTER_MAX.mul_f64(self.rng.f64());
                 self.unsettled.push(Unsettled { op, request, token, due, tries: 0 });
                 Ok(())
@@ -363,6 +375,11 @@ impl Client {
         format!("c{}.{}", self.number, self.incarnation)
     }
 
+    /// Returns `name` below the prefix of the run.
+    fn below_prefix(&self, name: &str) -> String {
+        format!("{}{name}", self.options.prefix)
+    }
+
     fn send(&self, op: Op) -> Result<(), String> {
         self.ops.send(Ok(op)).map_err(|_| "the run has ended".into())
     }
@@ -374,7 +391,7 @@ impl Client {
             return Ok(());
         };
         let unsettled = self.unsettled.swap_remove(place);
-        let tries = unsettled.tries + 1;
+        let tries = unsettled.tries + usize::from(!self.options.settles_all);
         self.settle(unsettled, tries).map(drop)
     }
 

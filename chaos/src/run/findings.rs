@@ -1,6 +1,7 @@
 //! Problems that are not visible in the recording.
 
-use crate::cluster::node::Node;
+use crate::cluster::Cluster;
+use crate::cluster::local::node::Node;
 use crate::exit::{Exit, Failure};
 
 /// The problems that a run has found outside the linearizability check, such as diverged nodes or a
@@ -20,7 +21,11 @@ pub(crate) struct Finding {
 
 impl Findings {
     pub(crate) fn push(&mut self, exit: Exit, why: String) {
-        self.all.push(Finding { exit, why });
+        let finding = Finding { exit, why };
+        // One cause, such as a lost host, can fail several steps of a run.
+        if !self.all.contains(&finding) {
+            self.all.push(finding);
+        }
     }
 
     /// Adds a finding with this exit code for each of the messages.
@@ -47,8 +52,9 @@ impl Findings {
     }
 }
 
-/// Returns the first failed assertion in the log of each kvnode.
-pub(crate) fn bugs(nodes: &[Node]) -> Vec<String> {
+/// Returns the first failed assertion in the log of each kvnode that chaos has started.
+pub(crate) fn bugs(cluster: &Cluster) -> Vec<String> {
+    let nodes = cluster.local().map_or(&[][..], |local| local.nodes());
     let bug = |node: &Node| {
         let log = std::fs::read(&node.log_file).unwrap_or_default();
         let log = String::from_utf8_lossy(&log).into_owned();

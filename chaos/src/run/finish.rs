@@ -5,187 +5,235 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use checker::{Call, Op, Outcome};
-use clerk::{Clerk, ClerkError, Options, Range};
+use clerk::{Clerk, ClerkError, LeaseId, Range};
 
+use super::CONVERGE_MAX;
 use super::findings::Findings;
 use super::perform::{now_ns, perform, scan};
+use super::plan::Step;
+use super::scenario::Scenario;
 use crate::cluster::Cluster;
+use crate::cluster::active::Until;
+use crate::cluster::health::Contact;
 use crate::exit::{Exit, Failure};
-use crate::fault::Fault;
+use crate::fault::target::Target;
+use crate::fault::{Fault, ProcessFault};
 use crate::report::records::Coverage;
 
 /// The timeout of a request when all faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits until every lease has expired, so that no key expires while the final states are compared.
-pub(crate) fn wait_for_leases(endpoints: &[String], limit: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
-    let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
-    loop {
-        let leases = clerk.leases().map_err(|error| {
-            Exit::Late.with_message(format!(
-                "all faults are healed, but leases cannot be listed: {error}"
-            ))
-        })?;
-        let Some(last) = leases.iter().max_by_key(|status| status.remaining_ms) else {
-            return Ok(());
+/// How the nodes are restarted before the final reads, which then show whether they still hold
+/// every acknowledged write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Restart {
+    /// All are killed at once.
+    All,
+    /// Each is killed when the others are healthy, because the cluster must keep its majority.
+    OneByOne,
+    /// None is killed, because the run has no faults, or the majority needs every voter.
+    None,
+}
+
+impl Restart {
+    pub(super) fn of(scenario: &Scenario, steps: &[Step]) -> Restart {
+        let scope = &scenario.scope;
+        if scope.is_deployed && steps.is_empty() {
+            Restart::None
+        } else if !scope.keeps_majority {
+            Restart::All
+        } else if scope.layout.voters >= 3 {
+            Restart::OneByOne
+        } else {
+            Restart::None
+        }
+    }
+
+    /// Restarts the nodes, and waits until they are back.
+    pub(super) fn perform(self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let names = cluster.layout().node_names().iter();
+        let targets = match self {
+            Restart::All => vec![Target::All],
+            Restart::OneByOne => names.map(|name| Target::Named(vec![name.clone()])).collect(),
+            Restart::None => Vec::new(),
         };
-        if began.elapsed() > limit {
-            return Err(Exit::Late.with_message(format!(
-                "lease {} did not expire within {limit:?}, although nobody renewed it",
-                last.lease
-            )));
+        for target in targets {
+            let whom = if target == Target::All { "all nodes".into() } else { target.to_string() };
+            cluster.turn()?;
+            cluster.check_running()?;
+            let restart = Fault::Process(ProcessFault::Restart, target);
+            cluster.inject(&restart, Until::Planned(Duration::ZERO)).map_err(|failure| {
+                // Another node may have become unfit meanwhile.
+                let exit =
+                    if failure.exit == Exit::Inconclusive { Exit::Late } else { failure.exit };
+                exit.with_message(failure)
+            })?;
+            cluster.wait_healthy(CONVERGE_MAX).map_err(|failure| {
+                failure.exit.with_message(format!("after the final restart of {whom}: {failure}"))
+            })?;
         }
-        // sleeps because a lease is deleted only when its TTL has passed
-        std::thread::sleep(Duration::from_millis(last.remaining_ms.clamp(10, 1_000)));
+        Ok(())
     }
-}
 
-/// Puts the new key `name` to check that the healed cluster accepts writes, and adds a finding if
-/// it does not. Returns the operation, with `name` as its client.
-pub(crate) fn write_one(
-    name: &str,
-    endpoints: &[String],
-    start: Instant,
-    found: &mut Findings,
-) -> Result<Op, Failure> {
-    let call = Call::Put { key: name.into(), value: b"acknowledged".into() };
-    let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
-    let mut op = Op::new(name, call.clone(), now_ns(start));
-    perform(&clerk, &call, super::CONVERGE_MAX).close(&mut op, now_ns(start));
-    if !matches!(op.outcome, Outcome::Ok(_)) {
-        found.push(Exit::Late, "all faults are healed, but no write succeeds".into());
-    }
-    Ok(op)
-}
-
-/// Kills all nodes at once, and waits until they are back. The final reads then show whether they
-/// still hold every acknowledged write.
-pub(crate) fn restart_all(cluster: &mut Cluster, limit: Duration) -> Result<(), Failure> {
-    cluster.turn()?;
-    cluster.check_running()?;
-    cluster.inject(&Fault::parse(&["restart", "all"]).expect("our own words"), None)?;
-    cluster.wait_healthy(limit).map(drop).map_err(|failure| {
-        failure.exit.with_message(format!("after the final restart of all nodes: {failure}"))
-    })
-}
-
-/// Adds durability and the equality of the nodes' data to the report's lists of checked and
-/// unchecked properties. `is_complete` says whether the checks at the end of the run could all be
-/// made.
-pub(crate) fn cover(is_complete: bool, is_kvraft: bool, coverage: &mut Coverage) {
-    let why = if is_complete { "" } else { ": the final checks could not be completed" };
-    let survive = "whether acknowledged writes survive";
-    coverage.add(is_complete, format!("{survive} a kill and restart of all nodes{why}"));
-    coverage
-        .add_not_checked(format!("{survive} a power failure: a kill does not lose unsynced data"));
-    let why = if is_kvraft { why } else { ": chaos can only compare kvraft's nodes" };
-    coverage.add(why.is_empty(), format!("whether all nodes end with the same data{why}"));
-}
-
-/// Makes the final checks of a run: waits until the nodes have converged, reads every key, compares
-/// the data of all nodes, and writes a new key. Returns the operations that it has made, for the
-/// linearizability check.
-pub(crate) fn finish(
-    cluster: &mut Cluster,
-    ops: &[Op],
-    endpoints: &[String],
-    start: Instant,
-    converges_in: Option<Duration>,
-    found: &mut Findings,
-) -> Result<Vec<Op>, Failure> {
-    let converged = converges_in.map(|limit| cluster.converge(limit)).transpose();
-    let converged = found.late(converged)?.flatten();
-    let have_converged = converged.is_some();
-    found.wrong(converged.and_then(|converged| converged.differ));
-    let mut reads = Vec::new();
-    let read = read_all(ops, endpoints, TIMEOUT, start, &mut reads);
-    found.late(read)?;
-    // Nodes that have not converged have different states; that is reported already.
-    if have_converged
-        && let Some(truth) = found.late(state("all nodes", endpoints, Consistency::Linearizable))?
-    {
-        for (node, address) in cluster.nodes().iter().zip(endpoints) {
-            let Some(state) =
-                found.late(state(&node.name, std::slice::from_ref(address), Consistency::Stale))?
-            else {
-                continue;
-            };
-            if state != truth {
-                let key = truth
-                    .iter()
-                    .zip(&state)
-                    .find(|(a, b)| a != b)
-                    .map(|((key, _), _)| String::from_utf8_lossy(key).into_owned());
-                let place = key.map_or(
-                    format!("its number of keys is {}, not {}", state.len(), truth.len()),
-                    |key| format!("first at key {key}"),
-                );
-                found.wrong([format!(
-                    "{} has a different state than the leader: {place}",
-                    node.name
-                )]);
+    /// Adds durability to the report's lists of checked and unchecked properties. `is_complete`
+    /// says whether the checks at the end of the run could all be made.
+    pub(super) fn cover(self, is_complete: bool, coverage: &mut Coverage) {
+        let why = if is_complete { "" } else { INCOMPLETE };
+        let survive = "whether acknowledged writes survive";
+        let of_all = format!("{survive} a kill and restart of all nodes");
+        match self {
+            Restart::All => coverage.add(is_complete, format!("{of_all}{why}")),
+            Restart::OneByOne => {
+                let of_each = format!("{survive} a kill and restart of one node after the other");
+                coverage.add(is_complete, format!("{of_each}{why}"));
+                coverage.add_not_checked(format!("{of_all} at once: that needs --allow-outage"));
             }
+            Restart::None => coverage.add_not_checked(format!("{of_all}: none was restarted")),
         }
-        reads.push(write_one("final", endpoints, start, found)?);
+        coverage.add_not_checked(format!(
+            "{survive} a power failure: a kill does not lose unsynced data"
+        ));
     }
-    Ok(reads)
 }
 
-/// Reads every key that occurs in `ops`, and adds the reads to `reads`. Fails at the first key that
-/// cannot be read.
-fn read_all(
-    ops: &[Op],
-    endpoints: &[String],
-    timeout: Duration,
-    start: Instant,
-    reads: &mut Vec<Op>,
-) -> Result<(), Failure> {
-    let clerk = clerk(endpoints).map_err(|error| Exit::Io.with_message(error))?;
-    let keys: BTreeSet<&[u8]> = ops.iter().flat_map(|op| op.call.keys()).collect();
-    for key in keys {
-        let call = Call::Get { key: key.to_vec() };
-        let mut op = Op::new("final", call.clone(), now_ns(start));
-        let ended = perform(&clerk, &call, timeout);
-        if let Some(error) = ended.local {
-            return Err(Exit::Io.with_message(error));
-        }
-        ended.close(&mut op, now_ns(start));
-        let is_ok = matches!(op.outcome, Outcome::Ok(_));
-        reads.push(op);
-        if !is_ok {
-            let key = String::from_utf8_lossy(key);
-            return Err(Exit::Late.with_message(format!(
-                "all faults are healed, but key {key} cannot be read at {}",
-                endpoints.join(", ")
-            )));
-        }
-    }
-    Ok(())
-}
+/// The reason why the checks at the end of a run count as not made.
+pub(super) const INCOMPLETE: &str = ": the final checks could not be completed";
 
-/// Whether a scan shows the leader's state, or that of the node that is asked.
-#[derive(Clone, Copy, PartialEq)]
-enum Consistency {
-    Linearizable,
-    Stale,
+/// The keys of a run in a cluster of kvraft, with the checks that read and write them at its end.
+pub(super) struct Keys<'a> {
+    pub(super) contact: &'a Contact,
+    /// The prefix of the keys. It is empty if the cluster has no others.
+    pub(super) prefix: &'a str,
+    /// The instant from which the timestamps of recorded operations are counted.
+    pub(super) start: Instant,
 }
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Returns all keys and values of `source`: the cluster, or one node.
-fn state(source: &str, endpoints: &[String], consistency: Consistency) -> Result<Items, Failure> {
-    let stale = consistency == Consistency::Stale;
-    let read = || scan(&clerk(endpoints)?, Range::default().with_stale(stale));
-    let (_, state) = read().map_err(|error| {
+impl Keys<'_> {
+    /// Waits until every lease of the run has expired, so that no key expires while the final
+    /// states are compared.
+    pub(super) fn wait_for_leases(&self) -> Result<(), Failure> {
+        let began = Instant::now();
+        let clerk = self.clerk()?;
+        loop {
+            let leases = self.leases(&clerk).map_err(|error| {
+                Exit::Late.with_message(format!(
+                    "all faults are healed, but leases cannot be listed: {error}"
+                ))
+            })?;
+            let Some((remaining_ms, lease)) = leases.into_iter().max() else { return Ok(()) };
+            if began.elapsed() > CONVERGE_MAX {
+                return Err(Exit::Late.with_message(format!(
+                    "lease {lease} did not expire within {CONVERGE_MAX:?}, although nobody renewed it"
+                )));
+            }
+            // sleeps because a lease is deleted only when its TTL has passed
+            std::thread::sleep(Duration::from_millis(remaining_ms.clamp(10, 1_000)));
+        }
+    }
+
+    /// Returns the remaining milliseconds and the id of each lease of the run. Among the leases of
+    /// other clients, ours are known only by their keys.
+    fn leases(&self, clerk: &Clerk) -> Result<Vec<(u64, LeaseId)>, ClerkError> {
+        if self.prefix.is_empty() {
+            return Ok(clerk.leases()?.iter().map(|it| (it.remaining_ms, it.lease)).collect());
+        }
+        let records: Vec<_> = clerk.scan(Range::prefix(self.prefix))?.collect::<Result<_, _>>()?;
+        Ok(records
+            .iter()
+            .filter_map(|it| Some((it.remaining_ms.unwrap_or(0), it.lease?)))
+            .collect())
+    }
+
+    /// Puts the new key `name` to check that the healed cluster accepts writes, and adds a finding
+    /// if it does not. Returns the operation, with `name` as its client.
+    pub(super) fn write_one(&self, name: &str, found: &mut Findings) -> Result<Op, Failure> {
+        let key = format!("{}{name}", self.prefix).into_bytes();
+        let call = Call::Put { key, value: b"acknowledged".into() };
+        let mut op = Op::new(name, call.clone(), now_ns(self.start));
+        perform(&self.clerk()?, &call, CONVERGE_MAX).close(&mut op, now_ns(self.start));
+        if !matches!(op.outcome, Outcome::Ok(_)) {
+            found.push(Exit::Late, "all faults are healed, but no write succeeds".into());
+        }
+        Ok(op)
+    }
+
+    /// Waits until the nodes have converged, and adds a violation if their digests or the keys of
+    /// the run differ.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late` if the nodes could not be compared.
+    pub(super) fn compare_nodes(
+        &self,
+        cluster: &mut Cluster,
+        found: &mut Findings,
+    ) -> Result<(), Failure> {
+        found.wrong(cluster.converge(CONVERGE_MAX)?.differ);
+        let range = Range::prefix(self.prefix);
+        let truth = state("all nodes", self.contact, range.clone())?;
+        for (node, name) in cluster.layout().node_names().iter().enumerate() {
+            let state = state(name, &self.contact.only(node), range.clone().with_stale(true))?;
+            if state == truth {
+                continue;
+            }
+            let place = match truth.iter().zip(&state).find(|(a, b)| a != b) {
+                Some(((key, _), _)) => format!("first at key {}", String::from_utf8_lossy(key)),
+                None => format!("its number of keys is {}, not {}", state.len(), truth.len()),
+            };
+            found.wrong([format!("{name} has a different state than the leader: {place}")]);
+        }
+        Ok(())
+    }
+
+    /// Reads every key that occurs in `ops`, and adds the reads to `reads`. Fails at the first key
+    /// that cannot be read.
+    pub(super) fn read_all(&self, ops: &[Op], reads: &mut Vec<Op>) -> Result<(), Failure> {
+        self.read_within(TIMEOUT, ops, reads)
+    }
+
+    fn read_within(
+        &self,
+        timeout: Duration,
+        ops: &[Op],
+        reads: &mut Vec<Op>,
+    ) -> Result<(), Failure> {
+        let clerk = self.clerk()?;
+        let keys: BTreeSet<&[u8]> = ops.iter().flat_map(|op| op.call.keys()).collect();
+        for key in keys {
+            let call = Call::Get { key: key.to_vec() };
+            let mut op = Op::new("final", call.clone(), now_ns(self.start));
+            let ended = perform(&clerk, &call, timeout);
+            if let Some(error) = ended.local {
+                return Err(Exit::Io.with_message(error));
+            }
+            ended.close(&mut op, now_ns(self.start));
+            let is_ok = matches!(op.outcome, Outcome::Ok(_));
+            reads.push(op);
+            if !is_ok {
+                let key = String::from_utf8_lossy(key);
+                return Err(Exit::Late.with_message(format!(
+                    "all faults are healed, but key {key} cannot be read at {}",
+                    self.contact.endpoints.join(", ")
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn clerk(&self) -> Result<Clerk, Failure> {
+        self.contact.clerk(TIMEOUT).map_err(|error| Exit::Io.with_message(error))
+    }
+}
+
+/// Returns the keys and values in a range of `source`: the cluster, or one node.
+fn state(source: &str, contact: &Contact, range: Range) -> Result<Items, Failure> {
+    let (_, state) = contact.clerk(TIMEOUT).and_then(|it| scan(&it, range)).map_err(|error| {
         Exit::Late
             .with_message(format!("all faults are healed, but a scan of {source} fails: {error}"))
     })?;
     Ok(state)
-}
-
-fn clerk(endpoints: &[String]) -> Result<Clerk, ClerkError> {
-    Clerk::new(endpoints, Options::default().with_timeout(TIMEOUT))
 }
 
 #[cfg(test)]
@@ -197,10 +245,10 @@ mod tests {
         let ops = [Op::new(1, Call::Get { key: b"city".into() }, 0)];
         let mut reads = Vec::new();
         // No process listens on this port.
-        let endpoints = ["127.0.0.1:1".to_owned()];
+        let contact = Contact::plain(vec!["127.0.0.1:1".to_owned()]);
+        let keys = Keys { contact: &contact, prefix: "", start: Instant::now() };
         let timeout = Duration::from_millis(50);
-        let failure = read_all(&ops, &endpoints, timeout, Instant::now(), &mut reads)
-            .expect_err("nobody answers");
+        let failure = keys.read_within(timeout, &ops, &mut reads).expect_err("nobody answers");
         assert_eq!((failure.exit, reads.len()), (Exit::Late, 1));
         assert!(failure.to_string().contains("key city cannot be read"), "{failure}");
     }

@@ -8,7 +8,8 @@ use checker::{Op, Outcome};
 use serde::Serialize;
 
 use super::scenario::Scenario;
-use crate::cluster::conditions::Connectivity;
+use crate::cluster::conditions::{Connectivity, has_majority};
+use crate::fault::target::Layout;
 
 /// A time without a successful write, on the clock of the recording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -60,13 +61,13 @@ impl Gap {
 pub(crate) fn periods_with_majority(
     changes: &[Connectivity],
     run: Range<Instant>,
-    nodes: usize,
+    layout: &Layout,
     asked: usize,
 ) -> Vec<Range<Instant>> {
     let mut periods = Vec::new();
     let mut since = Some(run.start);
     for change in changes.iter().filter(|change| run.contains(&change.since)) {
-        if has_majority(&change.reaches, nodes, asked) {
+        if has_majority(&change.reaches, layout, asked) {
             since.get_or_insert(change.since);
         } else {
             periods.extend(since.take().map(|since| since..change.since));
@@ -74,19 +75,6 @@ pub(crate) fn periods_with_majority(
     }
     periods.extend(since.map(|since| since..run.end));
     periods
-}
-
-/// Returns whether more than half of the nodes all reach each other, and a client reaches them. A
-/// run has few nodes, so this tries every subset.
-fn has_majority(reaches: &[Vec<usize>], nodes: usize, asked: usize) -> bool {
-    (0..1_usize << nodes).any(|subset| {
-        let group: Vec<usize> = (0..nodes).filter(|node| subset >> node & 1 == 1).collect();
-        let reaches_all = |host: usize| group.iter().all(|node| reaches[host].contains(node));
-        nodes < 2 * group.len()
-            && group[0] < asked
-            && group.iter().copied().all(reaches_all)
-            && (nodes..reaches.len()).any(reaches_all)
-    })
 }
 
 #[cfg(test)]
@@ -113,7 +101,11 @@ mod tests {
             ("halves", "01 01 23 23 0123", 4, 4, false),
             ("a ring", "401 012 123 234 340 01234", 5, 5, false),
         ] {
-            assert_eq!(has_majority(&reaches(words), nodes, asked), expected, "{what}");
+            assert_eq!(
+                has_majority(&reaches(words), &Layout::numbered(nodes, 1), asked),
+                expected,
+                "{what}"
+            );
         }
     }
 
@@ -134,7 +126,12 @@ mod tests {
             let changes = changes
                 .iter()
                 .map(|(s, words)| Connectivity { since: at(*s), reaches: reaches(words) });
-            let periods = periods_with_majority(&Vec::from_iter(changes), at(1)..at(end_s), 1, 1);
+            let periods = periods_with_majority(
+                &Vec::from_iter(changes),
+                at(1)..at(end_s),
+                &Layout::numbered(1, 1),
+                1,
+            );
             let gap = Gap::longest(&ops, start, &periods);
             (gap.at_ms / 1000, gap.for_ms / 1000)
         };

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::cluster::COMMAND_INTERVAL;
 use crate::cluster::health::{Leader, Monitor};
 use crate::report::records::Leadership;
 
@@ -28,8 +27,7 @@ impl Observer {
         let stops = Arc::clone(&stop);
         let sees = Arc::clone(&seen);
         let thread = std::thread::Builder::new().name("observer".into()).spawn(move || {
-            let interval =
-                if let Monitor::Other(_) = monitor { COMMAND_INTERVAL } else { POLL_INTERVAL };
+            let interval = monitor.interval().max(POLL_INTERVAL);
             while !stops.load(Ordering::Relaxed) {
                 if let Some(Leader { name, term }) = monitor.leader() {
                     let now_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use checker::{Answer, Call, Op, Outcome};
 use clerk::internal::{Page, Request, adaptive_if_default};
 use clerk::{Clerk, ClerkError, Range, ResumeToken};
-use sim::{STROKE, as_read, lengthen, shorten};
+use sim::{STROKE, lengthen, shorten};
 use wire::{Condition, Query, Reply, TxnBuilder, WriteOutcome, Written};
 
 use super::applied::session_name;
@@ -135,6 +135,12 @@ impl Ended {
             _ => Ended::of(Outcome::Fail),
         }
     }
+}
+
+/// Returns a value as it appears in a recording. That depends on the name of its key, without the
+/// prefix of the run.
+fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
+    sim::as_read(key.rsplit(|byte| *byte == b'/').next().unwrap_or(key), value)
 }
 
 /// Returns the nanoseconds since `start`, which is the time on a recording's clock.

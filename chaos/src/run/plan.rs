@@ -8,9 +8,38 @@ use serde::Serialize;
 use serde::ser::SerializeStruct as _;
 use sim::names;
 
+use crate::cluster::conditions::can_leave_majority;
 use crate::fault::shape::Shape;
+use crate::fault::target::Layout;
 use crate::fault::{Fault, ProcessFault};
 use crate::host::network::Backend;
+
+/// The cluster for which faults are planned.
+#[derive(Clone, Debug)]
+pub(crate) struct Scope {
+    pub(crate) layout: Layout,
+    /// Whether somebody has deployed the cluster, so that it has other clients, too.
+    pub(crate) is_deployed: bool,
+    /// Whether every fault must leave clients a majority.
+    pub(crate) keeps_majority: bool,
+}
+
+impl Scope {
+    /// Returns the scope of a cluster that chaos starts, with this many nodes and client hosts.
+    pub(crate) fn local(nodes: usize, clients: usize) -> Scope {
+        Scope {
+            layout: Layout::numbered(nodes, clients),
+            is_deployed: false,
+            keeps_majority: false,
+        }
+    }
+
+    /// Returns whether this fault is possible and allowed.
+    pub(crate) fn admits(&self, fault: &Fault) -> bool {
+        fault.check(&self.layout).is_ok()
+            && (!self.keeps_majority || can_leave_majority(fault, &self.layout))
+    }
+}
 
 /// A fault with its start time and its duration.
 #[derive(Clone, PartialEq, Debug)]
@@ -160,17 +189,19 @@ pub(crate) const DEFAULT_KINDS: [&str; 8] = [
 ];
 /// The word in `--faults` for every kind that is possible in this cluster and on this host.
 pub(crate) const ALL: &str = "all";
+/// The word in `--faults` for a run without any.
+pub(crate) const NONE: &str = "none";
 /// The kinds of faults that the iptables backend does not support.
 const ONLY_WITH_TUN: [&str; 5] =
     [names::DELAY, names::JITTER, names::REORDER, names::DUPLICATE, names::RATE];
 
 /// Replaces `all` by every kind that is possible in this cluster and on this host.
-pub(crate) fn named(names: Vec<String>, nodes: usize, backend: Backend) -> Vec<String> {
+pub(crate) fn named(names: Vec<String>, scope: &Scope, backend: Backend) -> Vec<String> {
     if !names.iter().any(|name| name == ALL) {
         return names;
     }
     let can = |kind: &&Kind| {
-        kind.fits(nodes) && (backend == Backend::Tun || !ONLY_WITH_TUN.contains(&kind.name))
+        kind.fits(scope) && (backend == Backend::Tun || !ONLY_WITH_TUN.contains(&kind.name))
     };
     let mut all: Vec<String> = KINDS.iter().filter(can).map(|kind| kind.name.to_owned()).collect();
     // Other names that are not among these are kept, so that they are refused with a reason.
@@ -191,17 +222,17 @@ const QUIET: Duration = Duration::from_secs(2);
 const AFTERWARDS: Duration = Duration::from_secs(1);
 
 impl Kind {
-    /// Returns the faults of this kind that are possible with this many nodes.
-    fn faults(&self, nodes: usize) -> Vec<Fault> {
+    /// Returns the faults of this kind that are possible in this cluster.
+    fn faults(&self, scope: &Scope) -> Vec<Fault> {
         let fault = |form: &&str| {
             Fault::parse(&form.split(' ').collect::<Vec<_>>()).expect("our own words")
         };
-        self.forms.iter().map(fault).filter(|fault| fault.check(nodes, 1).is_ok()).collect()
+        self.forms.iter().map(fault).filter(|fault| scope.admits(fault)).collect()
     }
 
-    /// Returns whether any fault of this kind is possible with this many nodes.
-    pub(crate) fn fits(&self, nodes: usize) -> bool {
-        !self.faults(nodes).is_empty()
+    /// Returns whether any fault of this kind is possible in this cluster.
+    pub(crate) fn fits(&self, scope: &Scope) -> bool {
+        !self.faults(scope).is_empty()
     }
 }
 
@@ -220,9 +251,9 @@ pub(crate) fn time_min(kinds: usize) -> Duration {
 }
 
 /// Draws the schedule of a run. Every kind occurs, and none occurs twice as often as another.
-pub(crate) fn draw(names: &[String], nodes: usize, time: Duration, seed: u64) -> Vec<Step> {
+pub(crate) fn draw(names: &[String], scope: &Scope, time: Duration, seed: u64) -> Vec<Step> {
     let mut rng = Rng::with_seed(seed);
-    let known = names.iter().filter_map(|name| kind(name)).map(|kind| (kind, kind.faults(nodes)));
+    let known = names.iter().filter_map(|name| kind(name)).map(|kind| (kind, kind.faults(scope)));
     let kinds: Vec<(&Kind, Vec<Fault>)> = known.filter(|(_, faults)| !faults.is_empty()).collect();
     let mut steps = Vec::new();
     let mut deck: Vec<&(&Kind, Vec<Fault>)> = Vec::new();
@@ -242,9 +273,11 @@ pub(crate) fn draw(names: &[String], nodes: usize, time: Duration, seed: u64) ->
         }
         let fault = rng.choice(faults).expect("only such kinds are drawn").clone();
         steps.push(Step { at, hold, fault, leader: None });
-        // Sometimes the next begins before this has ended.
-        let overlaps =
-            !drawn.alone && deck.last().is_some_and(|(next, _)| !next.alone) && rng.u32(..3) == 0;
+        // Sometimes the next begins before this has ended. Two together could take the majority.
+        let overlaps = !scope.keeps_majority
+            && !drawn.alone
+            && deck.last().is_some_and(|(next, _)| !next.alone)
+            && rng.u32(..3) == 0;
         at += if overlaps {
             hold / 2
         } else {
@@ -264,20 +297,41 @@ pub(crate) fn deposes(steps: &[Step]) -> bool {
 mod tests {
     use super::*;
 
+    fn local(nodes: usize) -> Scope {
+        Scope::local(nodes, 1)
+    }
+
+    #[test]
+    fn a_schedule_that_must_keep_the_majority_has_no_fault_of_all_nodes_and_no_overlaps() {
+        let kinds = crate::cluster::deployed::KINDS.map(String::from);
+        let takes_majority = |keeps_majority| {
+            let scope = Scope { keeps_majority, ..local(5) };
+            let steps = draw(&kinds, &scope, Duration::from_secs(3600), 7);
+            let is_total = |step: &Step| {
+                let words = step.fault.to_string();
+                ["kill all", "restart all", "partition ring"].contains(&words.as_str())
+            };
+            let overlaps = steps.windows(2).any(|pair| pair[1].at < pair[0].at + pair[0].hold);
+            [steps.iter().any(is_total), overlaps]
+        };
+        assert_eq!(takes_majority(true), [false, false]);
+        assert_eq!(takes_majority(false), [true, true]);
+    }
+
     fn all() -> Vec<String> {
         KINDS.iter().map(|kind| kind.name.to_owned()).collect()
     }
 
     #[test]
     fn all_means_every_fault_that_the_cluster_and_the_host_support() {
-        let names = |nodes, backend| named(vec![ALL.to_owned()], nodes, backend);
+        let names = |nodes, backend| named(vec![ALL.to_owned()], &local(nodes), backend);
         assert_eq!(names(5, Backend::Tun), all());
         assert_eq!(names(5, Backend::Iptables).len(), all().len() - ONLY_WITH_TUN.len());
         assert!(!names(1, Backend::Tun).contains(&"one-way".to_owned()));
         let some = vec!["kill".to_owned()];
-        assert_eq!(named(some.clone(), 5, Backend::Tun), some);
+        assert_eq!(named(some.clone(), &local(5), Backend::Tun), some);
         assert!(
-            named(vec!["all".to_owned(), "kil".to_owned()], 3, Backend::Tun)
+            named(vec!["all".to_owned(), "kil".to_owned()], &local(3), Backend::Tun)
                 .contains(&"kil".to_owned()),
             "a slip is not passed over"
         );
@@ -286,13 +340,13 @@ mod tests {
     #[test]
     fn the_same_seed_gives_the_same_fault_schedule() {
         let time = Duration::from_secs(60);
-        assert_eq!(draw(&all(), 5, time, 7), draw(&all(), 5, time, 7));
-        assert_ne!(draw(&all(), 5, time, 7), draw(&all(), 5, time, 8));
+        assert_eq!(draw(&all(), &local(5), time, 7), draw(&all(), &local(5), time, 7));
+        assert_ne!(draw(&all(), &local(5), time, 7), draw(&all(), &local(5), time, 8));
     }
 
     #[test]
     fn every_kind_of_fault_is_drawn_and_every_drawn_fault_is_valid() {
-        let steps = draw(&all(), 5, Duration::from_secs(120), 7);
+        let steps = draw(&all(), &local(5), Duration::from_secs(120), 7);
         for kind in &KINDS {
             assert!(
                 steps.iter().any(|step| step.fault.kind() == kind.name),
@@ -312,7 +366,7 @@ mod tests {
         {
             let names = &all()[..count];
             let time = time_min(count).max(Duration::from_secs(5));
-            let steps = draw(names, 5, time, seed);
+            let steps = draw(names, &local(5), time, seed);
             for name in names {
                 assert!(
                     steps.iter().any(|step| step.fault.kind() == name),
@@ -327,7 +381,8 @@ mod tests {
     fn random_schedules_leave_the_start_and_the_end_of_a_run_free_of_faults() {
         for seed in 0..200 {
             let time = Duration::from_secs(5 + seed % 60);
-            let steps = draw(&all(), 1 + usize::try_from(seed % 7).expect("a few"), time, seed);
+            let steps =
+                draw(&all(), &local(1 + usize::try_from(seed % 7).expect("a few")), time, seed);
             assert!(!steps.is_empty(), "{time:?}");
             assert!(
                 steps
@@ -341,7 +396,7 @@ mod tests {
     #[test]
     fn faults_that_affect_too_many_nodes_do_not_overlap_with_others() {
         for seed in 0..200 {
-            let steps = draw(&all(), 5, Duration::from_secs(120), seed);
+            let steps = draw(&all(), &local(5), Duration::from_secs(120), seed);
             for pair in steps.windows(2).filter(|pair| pair[1].at < pair[0].at + pair[0].hold) {
                 for step in pair {
                     let kind = kind(step.fault.kind()).expect("a kind");

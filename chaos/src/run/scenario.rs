@@ -8,12 +8,15 @@ use serde::{Deserialize, Serialize};
 use sim::names;
 
 use super::args::RunArgs;
-use super::plan::{self, Step};
+use super::plan::{self, Scope, Step};
 use super::sizes::MaxBytes;
 use super::workload::{SLOTS, Workload};
-use crate::cluster::{best_backend, conditions};
+use crate::cluster::active::takes_majority;
+use crate::cluster::local::best_backend;
+use crate::cluster::{conditions, deployed};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
+use crate::fault::target::Layout;
 use crate::host::{clock, programs, volume};
 use crate::system::System;
 
@@ -52,6 +55,8 @@ pub(crate) struct Scenario {
     /// Whether chaos can find out which node of the system under test is the leader.
     #[serde(skip)]
     pub(crate) has_leader: bool,
+    #[serde(skip)]
+    pub(crate) scope: Scope,
     pub(crate) nodes: usize,
     /// How long clients send requests while faults are injected.
     #[serde(serialize_with = "as_words")]
@@ -62,6 +67,8 @@ pub(crate) struct Scenario {
     pub(crate) keys: usize,
     /// Whether the run can pass although no read was concurrent with a write.
     pub(crate) sequential: bool,
+    /// Whether clients record stale reads as current ones, to provoke a violation.
+    pub(crate) stale_reads: bool,
     pub(crate) max_bytes: MaxBytes,
     /// The requests per second of all clients together, or 0 for no limit.
     pub(crate) rate: u32,
@@ -97,6 +104,7 @@ struct File {
     clients: Option<usize>,
     keys: Option<usize>,
     sequential: Option<bool>,
+    stale_reads: Option<bool>,
     max_bytes: Option<MaxBytes>,
     rate: Option<u32>,
     timeout: Option<String>,
@@ -133,18 +141,38 @@ const GAP_MIN: Duration = Duration::from_millis(1);
 const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 impl Scenario {
-    pub(crate) fn new(args: &RunArgs, system: Option<&System>) -> Result<Scenario, Failure> {
-        let file = match &args.scenario {
+    /// Combines and checks the settings of a run. `deployed` has the hosts of the cluster, if chaos
+    /// does not start one.
+    pub(crate) fn new(
+        args: &RunArgs,
+        system: Option<&System>,
+        deployed: Option<Layout>,
+    ) -> Result<Scenario, Failure> {
+        let mut file = match &args.scenario {
             Some(path) => read(path)?,
             None => File::default(),
         };
         let given = |words: &Option<String>, default| words.as_deref().map_or(Ok(default), time);
+        let mut asked = args.faults.clone().or(file.faults);
+        if let Some(kinds) = asked.as_mut().filter(|kinds| **kinds == [plan::NONE]) {
+            kinds.clear();
+            file.fault.clear();
+        }
         let steps = file.fault.iter().map(step).collect::<Result<Vec<Step>, Failure>>()?;
-        let nodes = args.nodes.or(file.nodes).unwrap_or(5);
-        let drawn = if steps.is_empty() {
-            plan::DEFAULT_KINDS.map(String::from).into()
-        } else {
-            Vec::new()
+        let clients = args.clients.or(file.clients).unwrap_or(16);
+        let scope = match deployed {
+            Some(layout) => {
+                Scope { layout, is_deployed: true, keeps_majority: !args.consent.allow_outage }
+            }
+            None => {
+                let nodes = checked_nodes(args.nodes.or(file.nodes).unwrap_or(5))?;
+                Scope::local(nodes, clients.min(CLIENT_HOSTS_MAX))
+            }
+        };
+        let drawn: &[&str] = match () {
+            () if !steps.is_empty() => &[],
+            () if scope.is_deployed => &deployed::KINDS,
+            () => &plan::DEFAULT_KINDS,
         };
         let usual = if system.is_some() { Workload::Register } else { Workload::Mixed };
         let workload = args.workload.or(file.workload).unwrap_or(usual);
@@ -157,9 +185,9 @@ impl Scenario {
             let why = "the workload kubernetes needs etcd's API: add --system with kvetcd.toml";
             return Err(Exit::Usage.with_message(why));
         }
-        let named = args.faults.clone().or(file.faults).unwrap_or(drawn);
-        let mut faults = plan::named(named.clone(), nodes, best_backend());
-        faults.retain(|kind| named.contains(kind) || is_in_all(kind, args, system));
+        let named = asked.unwrap_or_else(|| drawn.iter().map(|kind| (*kind).to_owned()).collect());
+        let mut faults = plan::named(named.clone(), &scope, best_backend());
+        faults.retain(|kind| named.contains(kind) || is_in_all(kind, args, system, &scope));
         if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
             if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
                 let why = "it ends locks and caches, and renumbers keys";
@@ -184,14 +212,15 @@ impl Scenario {
             name: file.name.unwrap_or_else(|| "default".into()),
             about: file.about.unwrap_or_default(),
             has_leader: system.is_none_or(|system| system.leader.is_some()),
-            nodes,
+            nodes: scope.layout.nodes,
             time: args.time.map_or_else(|| given(&file.time, Duration::from_secs(60)), Ok)?,
             workload,
-            clients: args.clients.or(file.clients).unwrap_or(16),
+            clients,
             keys: file.keys.unwrap_or(SLOTS),
             sequential: file.sequential.unwrap_or(false),
+            stale_reads: args.stale_reads || file.stale_reads.unwrap_or(false),
             max_bytes: file.max_bytes.unwrap_or_default(),
-            rate: args.rate.or(file.rate).unwrap_or(2000),
+            rate: args.rate.or(file.rate).unwrap_or(if scope.is_deployed { 500 } else { 2000 }),
             timeout: given(&file.timeout, timeout)?,
             max_gap: args.max_gap.or(max_gap),
             drawn: file.drawn.unwrap_or(!faults.is_empty()),
@@ -199,7 +228,11 @@ impl Scenario {
             fault: steps,
             disk: args.disk.clone().or(file.disk).map(checked_disk).transpose()?,
             node_args: file.node_args.unwrap_or_default(),
+            scope,
         };
+        if scenario.scope.is_deployed {
+            scenario.check_for_deployed()?;
+        }
         scenario.check()?;
         if let Some(system) = system {
             scenario.check_for(system)?;
@@ -210,7 +243,7 @@ impl Scenario {
     /// Returns the run's fault schedule, ordered by time: the faults drawn from `seed`, and those
     /// that the scenario fixes.
     pub(crate) fn plan(&self, seed: u64) -> Vec<Step> {
-        let mut steps = plan::draw(&self.faults, self.nodes, self.time, seed);
+        let mut steps = plan::draw(&self.faults, &self.scope, self.time, seed);
         if !self.has_leader {
             for step in &mut steps {
                 step.fault = step.fault.without_roles();
@@ -244,6 +277,7 @@ impl Scenario {
             clients: Some(self.clients),
             keys: Some(self.keys),
             sequential: Some(self.sequential),
+            stale_reads: self.stale_reads.then_some(true),
             max_bytes: Some(self.max_bytes),
             rate: Some(self.rate),
             timeout: Some(ms(self.timeout)),
@@ -255,6 +289,24 @@ impl Scenario {
             node_args: Some(self.node_args.clone()),
         };
         toml::to_string(&file).expect("TOML can hold strings and small numbers")
+    }
+
+    /// Fails if a setting would change a deployed cluster, or a fault is not possible there.
+    fn check_for_deployed(&self) -> Result<(), Failure> {
+        for (name, is_set) in [
+            ("disk", self.disk.is_some()),
+            ("node_args", !self.node_args.is_empty()),
+            ("max_bytes", self.max_bytes != MaxBytes::default()),
+        ] {
+            if is_set {
+                let why = format!("{name} needs a cluster that chaos starts: leave it out");
+                return Err(Exit::Usage.with_message(why));
+            }
+        }
+        let drawn = self.faults.iter().filter_map(|name| plan::kind(name)).map(|kind| kind.name);
+        drawn
+            .chain(self.fault.iter().map(|step| step.fault.kind()))
+            .try_for_each(deployed::check_kind)
     }
 
     /// Fails if a setting or a fault is not possible with this other system.
@@ -282,9 +334,6 @@ impl Scenario {
     /// Fails if a setting is out of range, or the faults do not fit the cluster or the duration.
     fn check(&self) -> Result<(), Failure> {
         let wrong = |what: String| Err(Exit::Usage.with_message(what));
-        if !(1..=NODES_MAX).contains(&self.nodes) {
-            return wrong(format!("{} nodes: choose 1 to {NODES_MAX}", self.nodes));
-        }
         if !(1..=CLIENTS_MAX).contains(&self.clients) {
             return wrong(format!("{} clients: choose 1 to {CLIENTS_MAX}", self.clients));
         }
@@ -315,14 +364,19 @@ impl Scenario {
         if let Some(unknown) = self.faults.iter().find(|name| plan::kind(name).is_none()) {
             let known: Vec<&str> = plan::KINDS.iter().map(|kind| kind.name).collect();
             return wrong(format!(
-                "unknown fault {unknown}: choose from {}, or {}",
+                "unknown fault {unknown}: choose from {}; or {} or {}",
                 known.join(", "),
-                plan::ALL
+                plan::ALL,
+                plan::NONE
             ));
         }
-        let fits = |name: &&String| plan::kind(name).is_some_and(|kind| kind.fits(self.nodes));
+        let fits = |name: &&String| plan::kind(name).is_some_and(|kind| kind.fits(&self.scope));
         if let Some(impossible) = self.faults.iter().find(|name| !fits(name)) {
-            return wrong(format!("{impossible}: it has no target in a cluster of {}", self.nodes));
+            let unless = if self.scope.keeps_majority { " without --allow-outage" } else { "" };
+            let nodes = self.nodes;
+            return wrong(format!(
+                "{impossible}: it has no target in a cluster of {nodes}{unless}"
+            ));
         }
         let time_min = plan::time_min(self.faults.len());
         if self.time < time_min {
@@ -333,11 +387,13 @@ impl Scenario {
                 self.time
             ));
         }
-        let clients = self.clients.min(CLIENT_HOSTS_MAX);
         for Step { fault, .. } in &self.fault {
             fault
-                .check(self.nodes, clients)
+                .check(&self.scope.layout)
                 .map_err(|why| Exit::Usage.with_message(format!("`{fault}`: {why}")))?;
+            if !self.scope.admits(fault) {
+                return wrong(takes_majority(fault));
+            }
         }
         if let Some(late) = self.fault.iter().find(|step| step.at >= self.time) {
             return wrong(format!(
@@ -347,6 +403,13 @@ impl Scenario {
         }
         Ok(())
     }
+}
+
+fn checked_nodes(nodes: usize) -> Result<usize, Failure> {
+    if (1..=NODES_MAX).contains(&nodes) {
+        return Ok(nodes);
+    }
+    Err(Exit::Usage.with_message(format!("{nodes} nodes: choose 1 to {NODES_MAX}")))
 }
 
 /// Returns the value of `--disk` unchanged, after checking its syntax and that this kernel can
@@ -362,8 +425,9 @@ fn checked_disk(disk: String) -> Result<String, Failure> {
 
 /// Returns whether `--faults all` includes the fault `kind`. It must work with the system under
 /// test, and any tool that it needs (strace or libfaketime) must be installed.
-fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>) -> bool {
+fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>, scope: &Scope) -> bool {
     match kind {
+        _ if scope.is_deployed => deployed::KINDS.contains(&kind),
         names::SLOW_DISK => programs::tool("strace").is_some(),
         names::CLOCK_SKEW => system.is_none() && check_clocks(args).is_ok(),
         _ => system.is_none_or(|system| system.check_kind(kind).is_ok()),
@@ -444,6 +508,14 @@ mod tests {
     use super::*;
 
     fn scenario(text: &str, flags: &[&str]) -> Result<Scenario, String> {
+        scenario_for(None, text, flags)
+    }
+
+    fn scenario_for(
+        deployed: Option<Layout>,
+        text: &str,
+        flags: &[&str],
+    ) -> Result<Scenario, String> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("scenario.toml");
         std::fs::write(&path, text).expect("a file");
@@ -454,7 +526,27 @@ mod tests {
             args: RunArgs,
         }
         let line: Line = clap::Parser::try_parse_from(line).map_err(|error| error.to_string())?;
-        Scenario::new(&line.args, None).map_err(|failure| failure.to_string())
+        Scenario::new(&line.args, None, deployed).map_err(|failure| failure.to_string())
+    }
+
+    #[test]
+    fn a_deployed_cluster_gets_no_fault_of_its_files_and_no_outage_that_was_not_allowed() {
+        let deployed =
+            |text: &str, flags: &[&str]| scenario_for(Some(Layout::numbered(3, 1)), text, flags);
+        let step = |words| format!("[[fault]]\nat = '3s'\nfor = '2s'\ninject = '{words}'");
+        assert_eq!(deployed("", &["--faults=all"]).expect("good").faults, deployed::KINDS);
+        for (text, flag, expected) in [
+            (step("wipe n1"), "--yes", "wipe needs a cluster that chaos has started"),
+            (String::new(), "--faults=flip", "flip needs a cluster that chaos has started"),
+            ("max_bytes.history = 0".into(), "--yes", "max_bytes needs a cluster"),
+            (step("kill majority"), "--yes", "needs --allow-outage"),
+        ] {
+            let error = deployed(&text, &[flag]).expect_err(expected);
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!(deployed(&step("kill majority"), &["--allow-outage"]).is_ok());
+        let calm = deployed(&step("kill majority"), &["--faults=none"]).expect("good");
+        assert_eq!(calm.plan(1), []);
     }
 
     #[test]

@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use clerk::{Clerk, Options};
 use serde::{Deserialize, Serialize};
 
 use super::CONVERGE_MAX;
 use super::findings::Findings;
 use crate::cluster::Cluster;
+use crate::cluster::health::Contact;
 use crate::exit::{Exit, Failure};
 use crate::report::records::Coverage;
 
@@ -41,10 +41,11 @@ struct Sample {
 }
 
 impl Sizes {
-    pub(crate) fn start(max: MaxBytes, endpoints: &[String]) -> Result<Sizes, Failure> {
+    pub(crate) fn start(max: MaxBytes, contact: &Contact) -> Result<Sizes, Failure> {
         if let Some(bytes) = max.history {
             let op = wire::Op::History(wire::HistoryOp::SetBudget { bytes });
-            Clerk::new(endpoints, Options::default())
+            contact
+                .clerk(CONVERGE_MAX)
                 .and_then(|clerk| clerk.submit(op.into(), CONVERGE_MAX).wait())
                 .map_err(|why| Exit::Late.with_message(format!("max_bytes.history: {why}")))?;
         }
@@ -56,7 +57,7 @@ impl Sizes {
         if !is_due || self.max.log.or(self.max.snapshot).is_none() {
             return;
         }
-        for row in cluster.overview().iter().flat_map(|overview| &overview.rows) {
+        for row in cluster.monitor().overview().iter().flat_map(|overview| &overview.rows) {
             let Some(status) = row.status() else { continue };
             let sample = |bytes| Some(Sample { bytes, node: row.name().to_string() });
             self.largest_log = self.largest_log.take().max(sample(status.log_bytes));

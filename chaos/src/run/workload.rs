@@ -179,6 +179,8 @@ pub(crate) struct Script {
     workload: Workload,
     client: usize,
     slots: usize,
+    /// The prefix of all keys.
+    prefix: String,
     rng: Rng,
     rotation: Arc<Rotation>,
     writes: u64,
@@ -201,11 +203,29 @@ impl Script {
         let rng = Rng::with_seed(seed ^ (client as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         // The first call of `word` computes a table. Later, that would look like a write gap.
         word("", 100);
-        Script { workload, client, slots: SLOTS, rng, rotation, writes: 0, seen: BTreeMap::new() }
+        Script {
+            workload,
+            client,
+            slots: SLOTS,
+            prefix: String::new(),
+            rng,
+            rotation,
+            writes: 0,
+            seen: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn with_keys(self, keys: usize) -> Script {
         Script { slots: keys, ..self }
+    }
+
+    pub(crate) fn with_prefix(self, prefix: &str) -> Script {
+        Script { prefix: prefix.to_owned(), ..self }
+    }
+
+    /// Returns the key with this name below the prefix of the run.
+    fn key(&self, name: impl AsRef<[u8]>) -> Vec<u8> {
+        [self.prefix.as_bytes(), name.as_ref()].concat()
     }
 
     pub(crate) fn next(&mut self) -> NextCall {
@@ -255,12 +275,16 @@ impl Script {
     /// Generates a transfer between bank accounts, based on the balances that this client last saw.
     fn transfer(&mut self) -> NextCall {
         self.writes += 1;
-        let seen = |key: &[u8]| {
-            let Seen { value, version } = self.seen.get(key)?;
+        let prefix = self.prefix.as_bytes();
+        let seen = |name: &[u8]| {
+            let Seen { value, version } = self.seen.get(&[prefix, name].concat())?;
             Some(Account { value: value.clone()?, version: *version })
         };
-        let changes =
+        let mut changes =
             sim::transfer(seen, &format!("c{}w{}", self.client, self.writes), &mut self.rng);
+        for change in &mut changes {
+            change.key = self.key(&change.key);
+        }
         let request = sim::transaction(&changes, &mut self.rng).build().into();
         let checks = changes
             .iter()
@@ -278,9 +302,10 @@ impl Script {
     /// many clients.
     fn transaction(&mut self) -> Call {
         let slot = self.rng.usize(..SLOTS);
-        let other = format!("m{}", (slot + self.rng.usize(1..SLOTS)) % SLOTS).into_bytes();
-        let counter = self.rotation.key(COUNTER, slot % 2, true);
-        let key = format!("m{slot}").into_bytes();
+        let other = (slot + self.rng.usize(1..SLOTS)) % SLOTS;
+        let other = self.key(format!("m{other}"));
+        let counter = self.key(self.rotation.key(COUNTER, slot % 2, true));
+        let key = self.key(format!("m{slot}"));
         let seen = self.seen.get(&key).and_then(|seen| seen.value.clone());
         let checks = if self.rng.u32(..4) == 0 { vec![(key.clone(), seen)] } else { Vec::new() };
         let writes = vec![
@@ -304,15 +329,15 @@ impl Script {
         let is_write = self.rng.bool();
         match self.workload {
             Workload::Append | Workload::Session => {
-                let key = self.rotation.key("a", slot, is_write);
+                let key = self.key(self.rotation.key("a", slot, is_write));
                 if is_write { Call::Append { key, value: self.value() } } else { Call::Get { key } }
             }
             Workload::Register | Workload::Registry | Workload::Locks | Workload::Kubernetes => {
-                let key = format!("r{slot}").into_bytes();
+                let key = self.key(format!("r{slot}"));
                 if is_write { Call::Put { key, value: self.value() } } else { Call::Get { key } }
             }
             Workload::Large => {
-                let key = format!("l{slot}").into_bytes();
+                let key = self.key(format!("l{slot}"));
                 if self.rng.u32(..8) == 0 {
                     Call::Get { key }
                 } else {
@@ -320,15 +345,17 @@ impl Script {
                 }
             }
             Workload::Insert => {
-                let key = format!("k{}-{}", self.client, self.writes).into_bytes();
+                let key = self.key(format!("k{}-{}", self.client, self.writes));
                 Call::Put { key, value: self.value() }
             }
             Workload::Cas => {
-                let key = format!("x{slot}").into_bytes();
+                let key = self.key(format!("x{slot}"));
                 if is_write { self.cas(key, None) } else { Call::Get { key } }
             }
             Workload::Mutex => self.mutex(is_write),
-            Workload::Bank => Call::GetMany { keys: accounts().collect() },
+            Workload::Bank => {
+                Call::GetMany { keys: accounts().map(|name| self.key(name)).collect() }
+            }
             Workload::Cached => self.cached(slot),
             Workload::Mixed => self.anything(slot),
         }
@@ -338,7 +365,7 @@ impl Script {
     /// and releases only its own. So two holders at once would make a recording that is not
     /// linearizable.
     fn mutex(&mut self, is_write: bool) -> Call {
-        let key = b"mutex".to_vec();
+        let key = self.key("mutex");
         let mine = format!("held-c{}w", self.client);
         let expect = self.seen.get(&key).and_then(|seen| seen.value.clone());
         let state = match expect.as_deref().unwrap_or(b"free-") {
@@ -354,7 +381,8 @@ impl Script {
     /// caching clients only read while they are partitioned. Writes are more frequent at first, so
     /// that a short run has some too.
     fn cached(&mut self, slot: usize) -> Call {
-        let key = |slot: usize| format!("{CACHED}{slot}").into_bytes();
+        let cached = format!("{}{CACHED}", self.prefix);
+        let key = |slot: usize| format!("{cached}{slot}").into_bytes();
         let requests_per_write = match self.writes {
             _ if has_cache(self.client) => 512,
             0 => 1,
@@ -363,7 +391,7 @@ impl Script {
             _ => 64,
         };
         if self.rng.u32(..requests_per_write) > 0 {
-            let Range { from, to, .. } = Range::prefix(CACHED);
+            let Range { from, to, .. } = Range::prefix(&*cached);
             return match self.rng.u32(..32) {
                 0 => Call::Scan { from: Some(from), to, limit: None },
                 1 => Call::Scan { from: Some(key(slot)), to, limit: None },
@@ -391,7 +419,7 @@ impl Script {
             0 | 1 => return self.transaction(),
             2 => {
                 return Call::GetMany {
-                    keys: (0..=slot).map(|slot| format!("m{slot}").into_bytes()).collect(),
+                    keys: (0..=slot).map(|slot| self.key(format!("m{slot}"))).collect(),
                 };
             }
             _ => {}
@@ -399,13 +427,20 @@ impl Script {
         let few = slot % 2; // of each length, so that they are read before they are written again
         let (key, longest) = match self.rng.u32(..1000) {
             // many pages, because of the long values
-            0 => return Call::Scan { from: None, to: None, limit: None },
+            0 => {
+                let Range { from, to, .. } = Range::prefix(&*self.prefix);
+                return Call::Scan {
+                    from: Some(from).filter(|from| !from.is_empty()),
+                    to,
+                    limit: None,
+                };
+            }
             1..4 => (format!("long{few}"), Some(VALUE_LEN_MAX)),
             4 => (format!("m:{};{few}", KEY_LEN_MAX - 1), None),
             5..50 => (format!("m:300;{few}"), None),
             50..100 => {
                 let is_write = self.rng.bool();
-                let key = self.rotation.key(COUNTER, few, is_write);
+                let key = self.key(self.rotation.key(COUNTER, few, is_write));
                 return if is_write {
                     Call::Append { key, value: STROKE.to_vec() }
                 } else {
@@ -414,7 +449,7 @@ impl Script {
             }
             _ => (format!("m{slot}"), None),
         };
-        let key = key.into_bytes();
+        let key = self.key(key);
         let len = longest.map(|longest| long_len(longest, &mut self.rng));
         match self.rng.u32(..16) {
             0..=2 => Call::Put { key, value: self.value_of(len) },
@@ -448,8 +483,8 @@ impl Script {
     fn scan(&mut self) -> Call {
         let first = self.rng.usize(..SLOTS);
         let last = self.rng.usize(..SLOTS);
-        let bound = |slot: usize| Some(format!("m{slot}").into_bytes());
         let limit = (self.rng.u32(..4) == 0).then(|| self.rng.u64(..SLOTS as u64));
+        let bound = |slot: usize| Some(self.key(format!("m{slot}")));
         Call::Scan { from: bound(first.min(last)), to: bound(first.max(last) + 1), limit }
     }
 
@@ -524,6 +559,28 @@ mod tests {
                 different.len(),
                 values.len()
             );
+        }
+    }
+
+    #[test]
+    fn every_workload_stays_below_the_prefix_of_its_run() {
+        let prefix = format!("{}01234567/", "p".repeat(32));
+        let Range { from: first, to: end, .. } = Range::prefix(&*prefix);
+        for workload in Workload::value_variants() {
+            let mut script = Script::new(*workload, 0, 7, Arc::default()).with_prefix(&prefix);
+            let count = if *workload == Workload::Mixed { 10_000 } else { 100 };
+            for NextCall { call, request } in std::iter::repeat_with(|| script.next()).take(count) {
+                assert!(call.keys().iter().all(|key| key.starts_with(&first)), "{call:?}");
+                if let Call::Scan { from, to, .. } = &call {
+                    assert!(
+                        from.as_ref() >= Some(&first) && to.is_some() && *to <= end,
+                        "{call:?}"
+                    );
+                }
+                if let Request::Write(op) = request {
+                    assert_eq!(op.validate(), Ok(()), "{call:?}");
+                }
+            }
         }
     }
 

@@ -370,12 +370,9 @@ fn clean_removes_only_files_of_a_cluster() {
     }
     clean().expect_code(64).expect_output(&["is not a directory of chaos", "undo.jsonl"]);
     assert_eq!(there(), all, "not even a lock is left");
-    // A journal that contains only faults of other nodes does not make such files ours either.
+    // A journal that mentions no cluster does not make such files ours either.
     let journal = |lines: &str| std::fs::write(dir.join("undo.jsonl"), lines).expect("a file");
-    journal(
-        "{\"begin\":{\"id\":1,\"undo\":{\"go_on\":{\"pid\":4194304,\"begun\":\"1\",\"since_ms\":\
-         1}}}}\n",
-    );
+    journal("");
     clean().expect_code(0);
     assert!(all.iter().all(|name| dir.join(name).exists()), "{:?}", there());
     journal("{\"begin\":{\"id\":1,\"undo\":{\"end_marked\":\"0\"}}}\n{\"end\":{\"id\":1}}\n");

@@ -4,11 +4,12 @@
 mod applications; // faults of commands on client hosts
 mod cleanup; // nothing is left after a kill at any moment
 mod damage; // faults of processes and their files
+mod deployed; // clusters that chaos did not start
 mod docs; // the examples of the documentation
 mod doctor; // `chaos doctor`
-mod external; // nodes that chaos did not start
 mod failing; // faults that cannot be injected, recorded or healed
 mod labs; // the labs' cases
+mod lan; // machines with a deployed cluster
 mod links; // faults of links
 mod manual; // `chaos up`, `exec`, `status` and `down`
 mod ordinary; // without root

@@ -1,12 +1,11 @@
 //! Tests `chaos` as an unprivileged user, inside a user namespace.
 
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use tests::{CommandOutput, host, process, programs};
+use tests::{CommandOutput, host, programs};
 
 use crate::up::{json, with_us};
 
@@ -129,33 +128,15 @@ fn an_unprivileged_user_with_tun_devices_can_delay_packets() {
 }
 
 #[test]
-fn a_node_that_an_unprivileged_user_may_not_kill_is_not_reported_as_killed() {
-    let name = "a_node_that_an_unprivileged_user_may_not_kill_is_not_reported_as_killed";
-    if crate::up::lacks(name) {
+fn an_unprivileged_user_is_told_that_faults_of_a_deployed_node_need_root() {
+    if crate::up::lacks("an_unprivileged_user_is_told_that_faults_of_a_deployed_node_need_root") {
         return;
     }
     let ordinary = UnprivilegedUser::new();
-    let mut command = Command::new("sh");
-    // It ends with its stdin, and so with this test.
-    command.arg0("kvnode").args(["-c", "read line"]).stdin(Stdio::piped());
-    let mut node = process::spawn(command).expect("sh starts");
-    let file = |name: &str| ordinary.dir.path().join(name);
-    std::fs::write(file("its.pid"), node.id().to_string()).expect("a file");
-    let pid_file = file("its.pid");
-    let entry = format!(
-        "[[node]]\nname = \"n1\"\nclient = \"127.0.0.1:7117\"\npid_file = {pid_file:?}\nstart = \
-         \"true\"\n"
-    );
-    std::fs::write(file("nodes.toml"), entry).expect("a file");
-    for fault in ["kill", "pause", "restart"] {
-        let ran =
-            ordinary.run(&["inject", "--nodes", "nodes.toml", "--yes-on-this-host", fault, "n1"]);
-        ran.expect_code(74).expect_output(&["cannot send SIG", "EPERM"]);
+    let entry = "[[node]]\nname = \"n1\"\nclient = \"127.0.0.1\"\n";
+    std::fs::write(ordinary.dir.path().join("cluster.toml"), entry).expect("a file");
+    for command in [&["inject", "--yes", "kill", "n1"][..], &["heal"]] {
+        let ran = ordinary.run(&[command, &["--cluster", "cluster.toml"]].concat());
+        ran.expect_code(5).expect_output(&["n1 (this machine): chaos needs root there"]);
     }
-    assert!(node.try_wait().expect("a child").is_none());
-    let record =
-        std::fs::read_to_string(file("chaos-run").join("faults.jsonl")).unwrap_or_default();
-    assert!(!record.contains("killed") && !record.contains("stopped_ms"), "{record}");
-    ordinary.run(&["heal"]).expect_code(64).expect_output(&["no cluster is up"]);
-    node.kill().and_then(|()| node.wait()).expect("it ends");
 }

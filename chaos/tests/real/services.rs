@@ -1,94 +1,97 @@
-//! Tests faults of nodes that systemd has started, on a simulated machine.
-
-use std::time::{Duration, Instant};
+//! Tests faults of nodes that systemd has started, on simulated machines.
 
 use serde_json::Value;
 use tests::host;
-use tests::machine::Machine;
-use tests::wait::{WAIT_MAX, let_pass, wait_until};
+use tests::machine::{Machine, blocks_under};
+use tests::site::Site;
+use tests::wait::{WAIT_MAX, wait_until};
 
 use crate::up::counter;
 
-const DIR: &str = "/tmp/here";
+const PAGE: &str = include_str!("../../../docs/testing/deployed.md");
 
-/// Starts a machine with three kvnode services, and writes a nodes file that names their units.
+/// Starts a machine with three kvnode services, and writes a cluster file for them.
 fn machine() -> Machine {
     let machine = Machine::with_services();
-    machine.run(&format!(
-        "mkdir {DIR}; echo 'tls = \"/srv/certs/client-admin.pem\"' >{DIR}/nodes.toml"
-    ));
-    for number in 1..=3 {
-        let entry = format!(
-            "[[node]]\nname = \"n{number}\"\nclient = \"10.0.0.{number}:7117\"\nunit = \
-             \"kvnode@n{number}\""
-        );
-        machine.run(&format!("echo '{entry}' >>{DIR}/nodes.toml"));
-    }
+    machine.run(
+        r#"echo 'tls = "certs/client-admin.pem"' > /srv/cluster.toml
+        for n in 1 2 3; do
+            printf '[[node]]\nname = "n%s"\nclient = "10.0.0.%s"\n' $n $n >> /srv/cluster.toml
+        done"#,
+    );
     machine
 }
 
-fn inject(machine: &Machine, words: &str) -> Value {
-    let ran = machine.run(&format!(
-        "chaos inject --dir {DIR} --nodes {DIR}/nodes.toml --yes-on-this-host --json {words}"
-    ));
-    serde_json::from_str(&ran).expect("JSON")
-}
-
-fn heal(machine: &Machine) -> Value {
-    let healed: Value =
-        serde_json::from_str(&machine.run(&format!("chaos heal --dir {DIR} --json")))
-            .expect("JSON");
-    healed["effect"].clone()
+/// Runs `chaos` with these words, and returns the last line of its JSON output and its warnings.
+fn chaos(machine: &Machine, words: &str) -> (Value, String) {
+    let ran = machine.try_run(&format!("chaos {words} --cluster /srv/cluster.toml --json"));
+    let ran = ran.expect("the machine runs").expect_code(0);
+    let output = String::from_utf8(ran.stdout).expect("text");
+    (serde_json::from_str(output.lines().last().expect("a line")).expect("JSON"), ran.stderr)
 }
 
 #[test]
-fn nodes_run_by_systemd_can_be_paused_killed_and_restarted_through_their_units() {
+fn a_service_stays_killed_until_it_is_healed_and_chaos_warns_of_its_watchdog() {
     if host::lacks(
         "systemd",
-        "nodes_run_by_systemd_can_be_paused_killed_and_restarted_through_their_units",
+        "a_service_stays_killed_until_it_is_healed_and_chaos_warns_of_its_watchdog",
     ) {
         return;
     }
     let machine = machine();
-    let paused = inject(&machine, "pause leader --for 300ms");
-    assert!(counter(&paused["effect"], "stopped_ms") >= 290, "{paused}");
-
     let before = machine.number("kvnode@n2", "MainPID");
-    inject(&machine, "restart n2");
+    chaos(&machine, "inject --yes restart n2");
     let after = machine.number("kvnode@n2", "MainPID");
     assert!(![0, before].contains(&after), "{before}, then {after}");
     machine.wait_healthy();
 
-    // The unit of the package has Restart=on-failure: systemd restarts the node before chaos does.
-    let begun = Instant::now();
-    inject(&machine, "kill n1");
-    wait_until("systemd has started it", WAIT_MAX, || {
-        machine.number("kvnode@n1", "NRestarts") == 1 && is_active(&machine, "n1")
-    });
-    let down_at_most = begun.elapsed() + Duration::from_millis(20);
-    let_pass(Duration::from_secs(1));
-    let effect = heal(&machine);
-    let down = Duration::from_millis(counter(&effect, "down_ms"));
-    assert!(
-        counter(&effect, "killed") == 1 && down > Duration::from_millis(500) && down < down_at_most,
-        "{effect}, {down_at_most:?}"
-    );
+    // The unit has Restart=on-failure, so it would be waiting for its restart, or be active again.
+    chaos(&machine, "inject --yes kill n1");
+    let state = machine.property("kvnode@n1", "ActiveState");
+    assert!(["inactive", "failed"].contains(&state.as_str()), "{state}");
+    let (healed, _) = chaos(&machine, "heal");
+    assert_eq!(counter(&healed["effect"], "killed"), 1, "{healed}");
+    assert_eq!(machine.property("kvnode@n1", "ActiveState"), "active");
     machine.wait_healthy();
 
-    // A unit without a restart by systemd.
-    machine.run("mkdir /etc/systemd/system/kvnode@n3.service.d; systemctl stop kvnode@n3");
-    machine.run(
-        "install -m 0644 packaging/systemd/chaos.conf /etc/systemd/system/kvnode@n3.service.d/",
-    );
-    machine.run("systemctl daemon-reload; systemctl start kvnode@n3");
-    inject(&machine, "kill n3");
-    wait_until("it is down", WAIT_MAX, || machine.property("kvnode@n3", "ActiveState") == "failed");
-    let effect = heal(&machine);
-    assert!(counter(&effect, "killed") == 1 && counter(&effect, "down_ms") > 0, "{effect}");
-    assert!(is_active(&machine, "n3"));
+    // The deadline is kept by a scope of its own, which the end of a login does not kill.
+    let (_, warnings) = chaos(&machine, "inject --yes pause n3");
+    let guard = "$(grep -lx chaos-guard /proc/[0-9]*/comm | sed s/comm/cgroup/)";
+    machine.run(&format!("grep 'system.slice/run-.*scope' {guard}"));
+    chaos(&machine, "heal");
+    wait_until("the guard has ended", WAIT_MAX, || {
+        machine.run(&format!("echo {guard}")).is_empty()
+    });
+
+    let (_, advice) = warnings.split_once("run this on its host: ").expect("a warning");
+    machine.run(advice);
     machine.wait_healthy();
+    let (_, warnings) = chaos(&machine, "inject --yes pause n3");
+    assert!(!warnings.contains("warning"), "{warnings}");
 }
 
-fn is_active(machine: &Machine, name: &str) -> bool {
-    machine.property(&format!("kvnode@{name}"), "ActiveState") == "active"
+#[test]
+#[ignore = "full tier"]
+fn the_page_on_deployed_clusters_works_over_ssh_on_a_cluster_of_the_playbook() {
+    let name = "the_page_on_deployed_clusters_works_over_ssh_on_a_cluster_of_the_playbook";
+    if Site::is_unavailable(name) || host::lacks("iptables", name) {
+        return;
+    }
+    let site = Site::start(3);
+    site.follow("Set up a cluster");
+    let follow = |heading| site.run(&blocks_under(PAGE, heading).concat().replace(" 1m ", " 20s "));
+    assert!(follow("Describe the cluster").contains("systemd starts kvnode@db3.service"));
+    assert!(follow("Get a verdict").contains("\npassed\n"));
+    assert!(follow("Watch an upgrade").contains("\npassed\n"));
+    assert!(follow("Inject faults by hand").contains("packets_cut"));
+
+    // A user who may write only other keys.
+    site.run(
+        "kvnode certs client app; kvcli user add app; kvcli user grant app write app/
+        sed s/client-admin/client-app/ certs/chaos.toml > certs/app.toml",
+    );
+    let run = "chaos run --cluster certs/app.toml --yes --faults none --time 5s";
+    site.expect_failure(run, &["chaos may not use the keys below chaos/"]);
+    site.run(&format!("sed -i '1i prefix = \"app/\"' certs/app.toml; {run}"));
+    assert_eq!(site.run("kvcli scan --keys-only"), "greeting");
 }

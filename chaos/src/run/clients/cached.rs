@@ -19,7 +19,7 @@ impl Client {
             // Shorter than most faults, so that clients that are cut off lose their claims.
             let ttl = Duration::from_millis(self.rng.u64(200..1_000));
             let cached = clerk
-                .cached(CACHED, CacheOptions::default().with_ttl(ttl))
+                .cached(self.below_prefix(CACHED), CacheOptions::default().with_ttl(ttl))
                 .map_err(|error| error.to_string())?;
             while self.wait_until_due() && self.request_cached(&mut clerk, &cached)?.is_some() {}
         }
@@ -34,7 +34,7 @@ impl Client {
         let begun = now_ns(self.options.start);
         // A transaction through a cache does not tell its position. So each also writes a key that
         // no other client writes.
-        let own_key = format!("{CACHED}{}", self.name()).into_bytes();
+        let own_key = (self.below_prefix(CACHED) + &self.name()).into_bytes();
         if let Call::Transaction { writes, .. } = &mut call {
             writes.push(Call::Put { key: own_key.clone(), value: format!("t{begun}").into() });
         }

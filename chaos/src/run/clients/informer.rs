@@ -169,7 +169,7 @@ impl Client {
     }
 
     pub(super) fn connect(&mut self) -> Result<Connection> {
-        let endpoints = &self.options.endpoints;
+        let endpoints = &self.options.contact.endpoints;
         Connection::open(&endpoints[self.rng.usize(..endpoints.len())], self.options.timeout)
     }
 

@@ -33,7 +33,7 @@ struct Claim {
 
 impl Client {
     pub(super) fn watch_locks(&mut self) -> Result<(), String> {
-        self.watch(PREFIX)
+        self.watch(&self.below_prefix(PREFIX))
     }
 
     /// Acquires and releases random locks until the run is over. After a simulated crash of the
@@ -55,7 +55,7 @@ impl Client {
     /// Waits for a lock, works under it, and releases it. Returns `None` if the client simulates a
     /// crash while holding the lock, or could not join the lock's queue.
     fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
-        let name = format!("{PREFIX}{}", self.rng.usize(..LOCKS));
+        let name = format!("{}{}", self.below_prefix(PREFIX), self.rng.usize(..LOCKS));
         let shared = self.rng.u32(..3) == 0;
         let ttl_ms = self.rng.u64(500..1_500);
         let call_ns = now_ns(self.options.start);

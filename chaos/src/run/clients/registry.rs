@@ -19,7 +19,7 @@ const KEYS: usize = 3;
 
 impl Client {
     pub(super) fn watch_services(&mut self) -> Result<(), String> {
-        self.watch(PREFIX)
+        self.watch(&self.below_prefix(PREFIX))
     }
 
     /// Registers one service after another, each under a lease.
@@ -95,7 +95,7 @@ impl Client {
     ) -> Result<Option<Written>, String> {
         let has_own = key == KEYS - 1;
         // No value is written twice.
-        let key = format!("{PREFIX}{}/{key}", self.number);
+        let key = format!("{}{}/{key}", self.below_prefix(PREFIX), self.number);
         let value = format!("c{}t{}", self.number, now_ns(self.options.start));
         let ttl_ms = self.rng.u64(300..2_000);
         let (lease, what) = match has_own {
@@ -146,10 +146,11 @@ impl Client {
     fn read(&mut self, clerk: &Clerk) -> Result<(), String> {
         let service = self.rng.usize(..self.options.clients);
         let is_stale = self.rng.u32(..4) == 0;
+        let prefix = self.below_prefix(PREFIX);
         let key = (self.rng.u32(..4) > 0)
-            .then(|| format!("{PREFIX}{service}/{}", self.rng.usize(..KEYS)));
+            .then(|| format!("{prefix}{service}/{}", self.rng.usize(..KEYS)));
         let request = match &key {
-            None => Request::from(Range::prefix(PREFIX).with_stale(is_stale)),
+            None => Request::from(Range::prefix(&*prefix).with_stale(is_stale)),
             Some(key) => Request::Read(Query::get_many([key], is_stale)),
         };
         let call_ns = now_ns(self.options.start);

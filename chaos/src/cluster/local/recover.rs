@@ -4,11 +4,11 @@
 //! If it was the leader, it has every acknowledged write. So a recording may contain such a loss:
 //! it must stay linearizable.
 
-use super::Cluster;
+use super::Local;
 use crate::exit::Failure;
 use crate::fault::effect::Effect;
 
-impl Cluster {
+impl Local {
     /// Kills all nodes, recovers a new cluster from `survivor`, and lets the others join it as new
     /// members. `down` tracks the nodes that must be started if this fails halfway.
     pub(super) fn recover(

@@ -11,14 +11,14 @@ use launcher::{ProcessState, describe_exit};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use super::health::Job;
-use crate::cluster::Options;
+use super::Options;
+use crate::cluster::health::Job;
 use crate::exit::{Exit, Failure};
-use crate::external::is_stopped;
 use crate::host::clock::{self, Clock};
 use crate::host::namespaces::Host;
 use crate::host::processes::{HostProcesses, Processes};
 use crate::journal::MARK;
+use crate::process::Process;
 use crate::system::Deployment;
 
 const CLIENT_PORT: u16 = 7117;
@@ -309,7 +309,7 @@ impl Node {
 
     /// Returns whether the node's process is stopped, according to /proc.
     pub(super) fn is_stopped(&self) -> bool {
-        self.pid().is_some_and(|pid| is_stopped(pid.cast_signed()))
+        self.pid().and_then(|pid| Process::find(pid.cast_signed())).is_some_and(Process::is_stopped)
     }
 
     fn wait_after_signal(&self, action: &str, is_done: impl Fn() -> bool) -> Result<(), Failure> {

@@ -15,8 +15,9 @@ use launcher::ProcessState;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use wire::MemberChange;
 
+use super::Local;
 use super::damage::{Damage, DamageKind};
-use super::{Cluster, POLL_INTERVAL};
+use crate::cluster::health::POLL_INTERVAL;
 use crate::exit::{Exit, Failure};
 use crate::fault::ProcessFault;
 use crate::fault::effect::Effect;
@@ -31,7 +32,7 @@ const FREE_DISK_BYTES: u64 = 24 << 20;
 /// The name of the file that fills the disk.
 const FILLER: &str = "somebody-else's";
 
-impl Cluster {
+impl Local {
     /// Damages the files of the stopped node `at` as `fault` says, and starts the node. Each change
     /// that must be undone is added to `damages`, even if this fails.
     pub(super) fn damage(
@@ -182,10 +183,10 @@ impl Cluster {
             MemberChange::Replace { old: new(), name: new(), peer_addr: addr.clone(), force: true },
             MemberChange::Add { name: new(), peer_addr: addr, learner: false },
         ];
-        self.await_for(REPLACE_WAIT, |cluster| {
+        self.monitor.await_for(REPLACE_WAIT, || {
             let mut refusals = Vec::new();
             for change in changes.clone() {
-                match cluster.clerk_for(REPLACE_WAIT)?.change_members(change) {
+                match self.monitor.driver_for(REPLACE_WAIT)?.change_members(change) {
                     Ok(_) => return Ok(Ok(())),
                     Err(ClerkError::Declined { message }) => refusals.push(message),
                     Err(error) => return Err(late(error.to_string())),
@@ -242,13 +243,13 @@ impl Cluster {
 
     /// Waits until a restarted node either replies or exits, and returns whether it replied.
     fn accepts_its_disk(&mut self, at: usize) -> Result<bool, Failure> {
-        let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
+        let deadline = Instant::now() + self.monitor.slowdown.extend(START_WAIT);
         loop {
             self.nodes[at].poll_exit();
             if self.nodes[at].failed().is_some() {
                 return Ok(false);
             }
-            if self.clerk()?.status(&self.nodes[at].client_addr).is_ok() {
+            if self.monitor.driver()?.status(&self.nodes[at].client_addr).is_ok() {
                 return Ok(true);
             }
             if Instant::now() > deadline {
@@ -266,9 +267,9 @@ impl Cluster {
     /// node has a leader and has repaired its files. Without a majority neither happens, and the
     /// node counts as accepted.
     fn is_refused(&mut self, at: usize) -> Result<bool, Failure> {
-        let deadline = Instant::now() + self.slowdown.extend(START_WAIT);
+        let deadline = Instant::now() + self.monitor.slowdown.extend(START_WAIT);
         while Instant::now() < deadline {
-            let status = self.clerk()?.status(&self.nodes[at].client_addr);
+            let status = self.monitor.driver()?.status(&self.nodes[at].client_addr);
             if let Ok(status) = status {
                 if !status.refused.is_empty() {
                     return Ok(true);

@@ -1,0 +1,171 @@
+//! The part of chaos that runs on the host of a deployed node, as `chaos internal agent`.
+//!
+//! The controller starts it with a command such as `ssh db1 sudo`, and sends it requests on its
+//! standard input, one line of JSON each. Names and addresses travel only in those lines, so no
+//! shell ever sees them. Both sides send an empty line every second, by which each notices that the
+//! other is gone.
+//!
+//! An agent lives only as long as its connection. What must last longer belongs to the host: each
+//! fault has a file in /run/chaos, and a process that undoes the fault at its deadline.
+
+pub(crate) mod faults; // the faults of this host, and their deadlines
+pub(crate) mod firewall; // rules for iptables
+pub(crate) mod node; // the process of the node
+
+use std::io::{self, BufRead as _, Write as _};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use wire::address::Address;
+
+use self::faults::{Faults, Part, Report};
+use self::node::{Locator, NodeProcess};
+use crate::cluster::lock::Lock;
+use crate::exit::{Exit, Failure, Reply};
+
+/// The version of the requests and replies, which must be the same on both sides.
+pub(crate) const PROTOCOL: u32 = 1;
+/// The interval between two empty lines.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// How long the controller may be silent before the agent exits, and so gives up its claim.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The first line that the controller sends.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Greeting {
+    pub(crate) protocol: u32,
+    /// The name of the node that this agent is for. A host with several nodes has one for each.
+    pub(crate) name: String,
+    pub(crate) locator: Locator,
+    /// The command that starts the node. It is empty if systemd does that.
+    pub(crate) start: Vec<String>,
+}
+
+/// A request to an agent. Each variant names the type of its reply, if that has a value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    /// Become the only controller that may inject faults into this node.
+    Claim,
+    /// Give up that claim.
+    Release,
+    /// Describe the node's process and faults: [`Inspection`].
+    Inspect,
+    /// List the inodes of the sockets that the node has open: `Vec<u64>`.
+    Sockets,
+    /// Find the routes to these addresses, each `HOST:PORT`: `Vec<Vec<Route>>`.
+    Routes(Vec<String>),
+    /// Make this host's part of a fault: [`Report`].
+    Begin(Part),
+    /// Undo the part with this token, unless it is over: `Option<Report>`. Its report is kept for
+    /// the command that has injected it, until that command sets `forget`.
+    End { token: u64, forget: bool },
+}
+
+/// The state of a node on its host.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Inspection {
+    pub(crate) process: Option<NodeProcess>,
+    /// The faults that are active, or have ended lately.
+    pub(crate) faults: Vec<Report>,
+}
+
+/// An address to which a name resolves on a host, and the address from which that host connects to
+/// it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Route {
+    pub(crate) to: IpAddr,
+    pub(crate) from: IpAddr,
+}
+
+struct Agent {
+    greeting: Greeting,
+    faults: Faults,
+    claim: Option<Lock>,
+}
+
+/// Answers the requests on standard input until the controller is gone.
+pub(crate) fn serve() -> Result<Exit, Failure> {
+    let (sender, lines) = mpsc::channel();
+    std::thread::spawn(move || {
+        io::stdin().lock().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+    });
+    std::thread::spawn(|| {
+        while writeln!(io::stdout()).is_ok() {
+            // sleeps because a heartbeat is due at fixed times
+            std::thread::sleep(HEARTBEAT);
+        }
+    });
+    let mut agent = None;
+    while let Ok(line) = lines.recv_timeout(SILENCE_MAX) {
+        let outcome = match &mut agent {
+            _ if line.is_empty() => continue,
+            None => Agent::open(&line).map(|opened| agent = Some(opened)).map(|()| Value::Null),
+            Some(agent) => agent.answer(&line),
+        };
+        writeln!(io::stdout(), "{}", json!(Reply::of(outcome)))?;
+        if agent.is_none() {
+            break;
+        }
+    }
+    Ok(Exit::Passed)
+}
+
+impl Agent {
+    fn open(line: &str) -> Result<Agent, Failure> {
+        let greeting = serde_json::from_str::<Greeting>(line).ok();
+        let greeting = greeting.filter(|it| it.protocol == PROTOCOL).ok_or_else(|| {
+            Exit::Unsupported.with_message(format!(
+                "its chaos has the version {}: use the same one on both machines",
+                env!("CARGO_PKG_VERSION")
+            ))
+        })?;
+        let faults = Faults::of_node(&greeting.name)?;
+        Ok(Agent { greeting, faults, claim: None })
+    }
+
+    fn answer(&mut self, line: &str) -> Result<Value, Failure> {
+        let request = serde_json::from_str(line).map_err(|why| Exit::Internal.with_message(why))?;
+        let locator = &self.greeting.locator;
+        Ok(match request {
+            Request::Claim => {
+                self.claim = Some(self.faults.claim()?);
+                Value::Null
+            }
+            Request::Release => {
+                self.claim = None;
+                Value::Null
+            }
+            Request::Inspect => {
+                json!(Inspection { process: locator.describe(), faults: self.faults.reports()? })
+            }
+            Request::Sockets => json!(locator.find().map(node::sockets_of).unwrap_or_default()),
+            Request::Routes(addresses) => {
+                json!(Vec::from_iter(addresses.iter().map(|address| routes_to(address))))
+            }
+            Request::Begin(part) => json!(self.faults.begin(part, &self.greeting)?),
+            Request::End { token, forget } => json!(self.faults.end(token, forget)?),
+        })
+    }
+}
+
+/// Returns the socket addresses of `HOST:PORT`, or none if it does not resolve.
+pub(crate) fn look_up(address: &str) -> Vec<SocketAddr> {
+    let Ok(address) = address.parse::<Address>() else { return Vec::new() };
+    let found = (address.host_with_zone(), address.port).to_socket_addrs();
+    found.map(Vec::from_iter).unwrap_or_default()
+}
+
+fn routes_to(address: &str) -> Vec<Route> {
+    // Connecting a datagram socket sends nothing, but makes the kernel choose a source address.
+    let route = |to: SocketAddr| {
+        let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+        let socket = UdpSocket::bind(any).ok()?;
+        socket.connect(to).ok()?;
+        Some(Route { to: to.ip(), from: socket.local_addr().ok()?.ip() })
+    };
+    look_up(address).into_iter().filter_map(route).collect()
+}

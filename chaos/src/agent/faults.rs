@@ -1,0 +1,350 @@
+//! The faults that this host has, each with a deadline that needs no controller.
+//!
+//! A fault is begun in three steps: its record is written, a *guard* process is started, and only
+//! then the change is made. So whenever the agent dies, whatever it has changed is undone, by the
+//! guard at the deadline or by the next `chaos heal`. Undoing is harmless if the change was never
+//! made. The records are in /run, because a reboot ends every fault anyway.
+
+use std::fs::DirBuilder;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Greeting;
+use super::firewall::{self, Action, Rule};
+use super::node::{self, Revived, Victim};
+use crate::cluster::lock::{self, Lock};
+use crate::exit::{Exit, Failure};
+use crate::fault::effect::Effect;
+use crate::interrupt::Interrupt;
+use crate::process::uptime_ms;
+
+/// The directory that has a directory for each node, which has one for each fault.
+const ROOT: &str = "/run/chaos";
+/// The name of the record in the directory of a fault.
+const RECORD: &str = "fault.json";
+/// How long a claim waits for that of a command that is just ending.
+const CLAIM_WAIT: Duration = Duration::from_secs(3);
+/// How long to wait for another process that is undoing a fault. systemd gives a node five minutes
+/// to start.
+const UNDO_WAIT: Duration = Duration::from_secs(320);
+/// How long the record of an ended fault is kept for the command that has injected it.
+const KEEP_MS: u64 = 600_000;
+/// The interval at which a guard reads its record.
+const GUARD_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a guard tries to undo its fault, and the pause between two attempts.
+const GUARD_ATTEMPTS: usize = 5;
+const GUARD_PAUSE: Duration = Duration::from_secs(5);
+
+/// The part of a fault that one host carries out.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Part {
+    /// A random number that all parts of the fault share.
+    pub(crate) token: u64,
+    /// The description of the whole fault, or `None` for rules that only count packets.
+    pub(crate) label: Option<Label>,
+    pub(crate) change: HostChange,
+    pub(crate) lasts_ms: u64,
+}
+
+/// What a later command, perhaps on another machine, must know about a fault.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Label {
+    pub(crate) id: u64,
+    /// The fault as it was requested, such as `pause leader`.
+    pub(crate) fault: String,
+    pub(crate) targets: Vec<String>,
+    /// For a network fault: what it does, and the names of the sender and the receiver of each link.
+    pub(crate) links: Option<(Action, Vec<[String; 2]>)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum HostChange {
+    Kill,
+    Pause,
+    Rules(Vec<Rule>),
+}
+
+/// The state of a host's part of a fault.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) token: u64,
+    pub(crate) label: Option<Label>,
+    pub(crate) age_ms: u64,
+    /// The time until the deadline, or `None` if the part has been undone.
+    pub(crate) left_ms: Option<u64>,
+    pub(crate) effect: Effect,
+    /// The number of packets that each rule has matched.
+    pub(crate) packets: Vec<Option<u64>>,
+    /// Why the fault will not be, or was not, what the user has asked for.
+    pub(crate) warning: Option<String>,
+}
+
+/// The file that describes a host's part of a fault. Times are on the clock of `uptime_ms`.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    part: Part,
+    victim: Option<Victim>,
+    /// The random number in the comments of the firewall rules. The token would not do, because
+    /// nodes that share a host have one firewall for their parts.
+    tag: u64,
+    began_ms: u64,
+    /// The time at which the part was undone, and its last report.
+    ended: Option<(u64, Report)>,
+}
+
+/// The faults of one node.
+pub(crate) struct Faults {
+    dir: PathBuf,
+}
+
+impl Faults {
+    pub(super) fn of_node(name: &str) -> Result<Faults, Failure> {
+        check_root()?;
+        wire::address::parse_name(name).map_err(|why| Exit::Usage.with_message(why))?;
+        let dir = Path::new(ROOT).join(name);
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(cannot_use(&dir))?;
+        let faults = Faults { dir };
+        for (dir, record) in faults.records() {
+            if record.ended.is_some_and(|(ended_ms, _)| ended_ms + KEEP_MS < uptime_ms()) {
+                forget(&dir);
+            }
+        }
+        Ok(faults)
+    }
+
+    /// Returns the faults of each node that has ever had one on this host since it booted.
+    pub(crate) fn of_this_host() -> Result<Vec<Faults>, Failure> {
+        check_root()?;
+        Ok(entries(Path::new(ROOT)).map(|dir| Faults { dir }).collect())
+    }
+
+    /// Keeps other controllers from injecting faults, which together could take the majority away.
+    pub(super) fn claim(&self) -> Result<Lock, Failure> {
+        let lock = lock::take(&self.dir, CLAIM_WAIT).map_err(cannot_use(&self.dir))?;
+        let why = "another chaos is injecting faults there: wait for it, or stop it";
+        lock.ok_or_else(|| Exit::Inconclusive.with_message(why))
+    }
+
+    pub(crate) fn reports(&self) -> Result<Vec<Report>, Failure> {
+        self.records().map(|(_, record)| record.report()).collect()
+    }
+
+    /// Makes this host's part of a fault. After an error, `end` undoes what was done.
+    pub(super) fn begin(&self, part: Part, node: &Greeting) -> Result<Report, Failure> {
+        let victim = match part.change {
+            HostChange::Rules(_) => None,
+            HostChange::Kill | HostChange::Pause => Some(Victim::find(&node.locator, &node.start)?),
+        };
+        let mut warning = None;
+        match (&part.change, &victim) {
+            (HostChange::Kill, Some(victim)) => victim.check_start()?,
+            (_, Some(victim)) => {
+                warning = victim.watchdog_warning(Duration::from_millis(part.lasts_ms))
+            }
+            (_, None) => {}
+        }
+        let dir = self.dir_of(part.token);
+        std::fs::create_dir(&dir).map_err(cannot_use(&dir))?;
+        let _lock = lock_fault(&dir)?;
+        let mut record =
+            Record { part, victim, tag: fastrand::u64(..), began_ms: uptime_ms(), ended: None };
+        record.write(&dir)?;
+        start_guard(&dir)?;
+        record.began_ms = uptime_ms();
+        record.write(&dir)?;
+        match (&record.part.change, &record.victim) {
+            (HostChange::Rules(rules), _) => firewall::add(record.tag, rules)?,
+            (HostChange::Kill, Some(victim)) => victim.kill()?,
+            (HostChange::Pause, Some(victim)) => victim.pause()?,
+            (_, None) => unreachable!("a fault of the process has a victim"),
+        }
+        Ok(Report { token: record.part.token, warning, ..Report::default() })
+    }
+
+    /// Undoes this host's part of a fault, unless it is over, and returns its report. Returns
+    /// `None` if the host knows no such fault.
+    pub(crate) fn end(&self, token: u64, forgets: bool) -> Result<Option<Report>, Failure> {
+        let dir = self.dir_of(token);
+        let report = end(&dir, |_| true)?;
+        if forgets {
+            forget(&dir);
+        }
+        Ok(report)
+    }
+
+    fn dir_of(&self, token: u64) -> PathBuf {
+        self.dir.join(format!("{token:016x}"))
+    }
+
+    fn records(&self) -> impl Iterator<Item = (PathBuf, Record)> {
+        entries(&self.dir).filter_map(|dir| Record::read(&dir).map(|record| (dir, record)))
+    }
+}
+
+impl Record {
+    fn read(dir: &Path) -> Option<Record> {
+        serde_json::from_slice(&std::fs::read(dir.join(RECORD)).ok()?).ok()
+    }
+
+    fn write(&self, dir: &Path) -> Result<(), Failure> {
+        let fresh = dir.join("fresh");
+        let write = || {
+            std::fs::write(&fresh, serde_json::to_vec(self)?)?;
+            std::fs::rename(&fresh, dir.join(RECORD))
+        };
+        write().map_err(cannot_use(dir))
+    }
+
+    fn left_ms(&self) -> u64 {
+        self.began_ms.saturating_add(self.part.lasts_ms).saturating_sub(uptime_ms())
+    }
+
+    /// Returns the time from the beginning of the fault to `moment_ms`, but at least 1.
+    fn lasted_ms(&self, moment_ms: u64) -> u64 {
+        moment_ms.saturating_sub(self.began_ms).max(1)
+    }
+
+    fn report(&self) -> Result<Report, Failure> {
+        if let Some((_, report)) = &self.ended {
+            return Ok(report.clone());
+        }
+        let age_ms = self.lasted_ms(uptime_ms());
+        let mut report = Report {
+            token: self.part.token,
+            label: self.part.label.clone(),
+            age_ms,
+            left_ms: Some(self.left_ms()),
+            ..Report::default()
+        };
+        match (&self.part.change, &self.victim) {
+            (HostChange::Rules(rules), _) => {
+                report.packets = firewall::packets(self.tag, rules)?;
+                report.effect = firewall::effect(rules, &report.packets);
+            }
+            (HostChange::Kill, Some(victim)) if victim.has_ended() => {
+                report.effect = Effect { killed: 1, down_ms: age_ms, ..Effect::default() };
+            }
+            (HostChange::Pause, Some(victim)) if victim.is_paused() => {
+                report.effect.stopped_ms = age_ms;
+            }
+            _ => {}
+        }
+        Ok(report)
+    }
+
+    /// Undoes the change, and returns the last report.
+    fn undo(&self) -> Result<Report, Failure> {
+        let mut report = Report { left_ms: None, ..self.report()? };
+        if let HostChange::Rules(rules) = &self.part.change {
+            firewall::remove(self.tag, rules)?;
+            let was_flushed = report.packets.contains(&None);
+            report.warning = was_flushed.then(|| "its firewall no longer had the rules".into());
+        }
+        let Some(victim) = &self.victim else { return Ok(report) };
+        let is_kill = matches!(self.part.change, HostChange::Kill);
+        match victim.revive()? {
+            Revived::Same { was_paused } if was_paused || is_kill => {}
+            Revived::Same { .. } => report.warning = Some("something else had resumed it".into()),
+            Revived::Started(process) if is_kill => {
+                report.effect.down_ms = self.lasted_ms(process.started_ms);
+            }
+            Revived::Started(_) => {
+                report.warning = Some("it had ended during the pause, and was started".into());
+            }
+            Revived::Replaced(process) => {
+                let lasted_ms = self.lasted_ms(process.started_ms);
+                let effect = &mut report.effect;
+                *if is_kill { &mut effect.down_ms } else { &mut effect.stopped_ms } = lasted_ms;
+                report.warning = Some(format!("something else restarted it after {lasted_ms} ms"));
+            }
+        }
+        Ok(report)
+    }
+}
+
+/// Undoes the fault in `dir` if `is_due` says so, and returns its report if it is over.
+fn end(dir: &Path, is_due: impl Fn(&Record) -> bool) -> Result<Option<Report>, Failure> {
+    let lock = lock_fault(dir);
+    // Another process may have removed the directory meanwhile.
+    let Some(mut record) = Record::read(dir) else { return Ok(None) };
+    let _lock = lock?;
+    if record.ended.is_none() && is_due(&record) {
+        record.ended = Some((uptime_ms(), record.undo()?));
+        record.write(dir)?;
+    }
+    Ok(record.ended.map(|(_, report)| report))
+}
+
+fn forget(dir: &Path) {
+    let _ = std::fs::remove_dir_all(dir); // a record that is left is removed by a later agent
+}
+
+fn lock_fault(dir: &Path) -> Result<Lock, Failure> {
+    let lock = lock::take(dir, UNDO_WAIT).map_err(cannot_use(dir))?;
+    lock.ok_or_else(|| Exit::Late.with_message("another process is still undoing the fault"))
+}
+
+/// Starts the guard of the fault in `dir`, and waits until it no longer depends on this process.
+fn start_guard(dir: &Path) -> Result<(), Failure> {
+    let cannot = |why: String| {
+        Exit::Unsupported.with_message(format!("cannot start the process for the deadline: {why}"))
+    };
+    // The link itself, not its target: an upgrade may have replaced the file.
+    let program = format!("/proc/{}/exe", std::process::id());
+    let words = [program, "internal".into(), "guard".into(), dir.display().to_string()];
+    let mut command = node::detached(&words);
+    command.current_dir("/").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut guard = command.spawn().map_err(|error| cannot(error.to_string()))?;
+    let stdout = guard.stdout.take().expect("it is piped");
+    if BufReader::new(stdout).read_line(&mut String::new()).is_ok_and(|len| len > 0) {
+        node::reap_later(guard);
+        return Ok(());
+    }
+    let said = guard.wait_with_output().map(|output| output.stderr).unwrap_or_default();
+    Err(cannot(String::from_utf8_lossy(&said).trim().to_owned()))
+}
+
+/// Runs as the guard of the fault in `dir`, which undoes it at its deadline, or when this process
+/// is told to terminate. It exits as soon as the fault is over.
+pub(crate) fn guard(dir: &Path) -> Result<Exit, Failure> {
+    let _ = nix::sys::prctl::set_name(c"chaos-guard"); // only for those who list processes
+    let interrupt = Interrupt::catch()?;
+    writeln!(io::stdout(), "ready")?;
+    let is_due = |record: &Record| record.left_ms() == 0 || interrupt.is_requested();
+    let mut attempts = 0;
+    while let Some(record) = Record::read(dir).filter(|record| record.ended.is_none()) {
+        let mut pause = GUARD_INTERVAL.min(Duration::from_millis(record.left_ms()));
+        if is_due(&record)
+            && let Err(failure) = end(dir, is_due)
+        {
+            attempts += 1;
+            if attempts == GUARD_ATTEMPTS {
+                return Err(failure); // the record stays, so `chaos heal` tries again
+            }
+            pause = GUARD_PAUSE;
+        }
+        // sleeps because the passing of time is what it waits for
+        std::thread::sleep(pause);
+    }
+    Ok(Exit::Passed)
+}
+
+fn check_root() -> Result<(), Failure> {
+    if nix::unistd::geteuid().is_root() {
+        return Ok(());
+    }
+    Err(Exit::Unsupported.with_message("chaos needs root there, for example through sudo"))
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn cannot_use(dir: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Exit::Io.with_message(format!("{}: {error}", dir.display()))
+}

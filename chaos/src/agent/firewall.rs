@@ -1,0 +1,214 @@
+//! Rules in this host's firewall. Each names a TCP port of the cluster, so no other traffic is
+//! affected, and has a comment with the tag of its fault, so no other rule is ever removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::exit::{Exit, Failure};
+use crate::fault::effect::Effect;
+use crate::host::programs;
+
+/// One rule of iptables or ip6tables.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) struct Rule {
+    pub(crate) chain: Chain,
+    /// The source address. The unspecified address stands for all of its family.
+    pub(crate) from: IpAddr,
+    /// The destination address, of the same family.
+    pub(crate) to: IpAddr,
+    pub(crate) port: Port,
+    pub(crate) action: Action,
+}
+
+/// Whether a rule is for the packets that arrive at this host, or for those that leave it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, strum::Display)]
+#[strum(serialize_all = "UPPERCASE")]
+pub(crate) enum Chain {
+    Input,
+    Output,
+}
+
+/// The TCP port that a packet must have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Port {
+    Source(u16),
+    Destination(u16),
+}
+
+/// What a rule does with its packets.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Action {
+    /// They are only counted.
+    Count,
+    Drop,
+    /// This share of them is dropped.
+    Lose(f64),
+    /// They are answered by a TCP reset.
+    Reset,
+}
+
+impl Rule {
+    fn program(&self) -> &'static str {
+        if self.from.is_ipv4() { "iptables" } else { "ip6tables" }
+    }
+
+    /// Returns the line with which `iptables-restore` puts the rule before all others.
+    fn line(&self, comment: &str) -> String {
+        let mut line = format!("-I {} -p tcp", self.chain);
+        for (flag, address) in [("-s", self.from), ("-d", self.to)] {
+            if !address.is_unspecified() {
+                let _ = write!(line, " {flag} {address}");
+            }
+        }
+        let port = match self.port {
+            Port::Source(port) => format!("--sport {port}"),
+            Port::Destination(port) => format!("--dport {port}"),
+        };
+        let action = match self.action {
+            Action::Count => String::new(),
+            Action::Drop => " -j DROP".into(),
+            Action::Lose(share) => {
+                format!(" -m statistic --mode random --probability {share:.6} -j DROP")
+            }
+            // The resets themselves must pass the rule for the opposite direction.
+            Action::Reset => " ! --tcp-flags RST RST -j REJECT --reject-with tcp-reset".into(),
+        };
+        format!("{line} -m comment --comment {comment} -m tcp {port}{action}\n")
+    }
+}
+
+/// Adds the rules of the fault with this tag.
+pub(super) fn add(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
+    let mut batches = BTreeMap::<_, String>::new();
+    for (number, rule) in rules.iter().enumerate() {
+        let line = rule.line(&format!("{}{number}", mark(tag)));
+        batches.entry(rule.program()).or_default().push_str(&line);
+    }
+    let added = batches.iter().try_for_each(|(program, lines)| apply(program, lines));
+    added.map_err(|failure| Exit::Unsupported.with_message(failure))
+}
+
+/// Returns how many packets each of a fault's rules has matched, or `None` for a rule that is not
+/// in the firewall.
+pub(super) fn packets(tag: u64, rules: &[Rule]) -> Result<Vec<Option<u64>>, Failure> {
+    let mut packets = vec![None; rules.len()];
+    for program in programs_of(rules) {
+        for listed in list(program, tag)? {
+            if let Some(count) = packets.get_mut(listed.number) {
+                *count = Some(listed.packets);
+            }
+        }
+    }
+    Ok(packets)
+}
+
+/// Removes those of a fault's rules that are in the firewall, and checks that none is left.
+pub(super) fn remove(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
+    for program in programs_of(rules) {
+        let listed = list(program, tag)?;
+        let lines = String::from_iter(listed.iter().map(|listed| format!("-D {}\n", listed.rule)));
+        if !lines.is_empty() {
+            apply(program, &lines)?;
+        }
+        if let Some(left) = list(program, tag)?.first() {
+            return Err(Exit::Io.with_message(format!("this rule is still there: {}", left.rule)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the effect of rules that have matched these numbers of packets.
+pub(super) fn effect(rules: &[Rule], packets: &[Option<u64>]) -> Effect {
+    let mut effect = Effect::default();
+    for (rule, packets) in rules.iter().zip(packets) {
+        let packets = packets.unwrap_or(0);
+        match rule.action {
+            Action::Count => {}
+            Action::Drop => effect.packets_cut += packets,
+            Action::Lose(_) => effect.packets_lost += packets,
+            Action::Reset => effect.packets_reset += packets,
+        }
+    }
+    effect
+}
+
+/// Returns the programs for these rules that are installed. Without its program, no rule of a
+/// family can have been added.
+fn programs_of(rules: &[Rule]) -> BTreeSet<&'static str> {
+    let is_installed = |program: &&str| programs::tool(&format!("{program}-restore")).is_some();
+    BTreeSet::from_iter(rules.iter().map(Rule::program)).into_iter().filter(is_installed).collect()
+}
+
+/// Returns the beginning of the comments of a fault's rules. The number of the rule follows.
+fn mark(tag: u64) -> String {
+    format!("chaos:{tag:016x}:")
+}
+
+/// Makes these changes at once, and leaves all other rules as they are.
+fn apply(program: &str, lines: &str) -> Result<(), Failure> {
+    let input = format!("*filter\n{lines}COMMIT\n");
+    let output = programs::run(&format!("{program}-restore"), ["--wait=10", "--noflush"], &input);
+    output.map(drop).map_err(failed)
+}
+
+/// A rule as the firewall lists it.
+#[derive(PartialEq, Debug)]
+struct Listed {
+    number: usize,
+    packets: u64,
+    /// The chain and the arguments.
+    rule: String,
+}
+
+fn list(program: &str, tag: u64) -> Result<Vec<Listed>, Failure> {
+    let output = programs::run(&format!("{program}-save"), ["--counters"], "").map_err(failed)?;
+    Ok(output.lines().filter_map(|line| parse(line, &mark(tag))).collect())
+}
+
+fn parse(line: &str, mark: &str) -> Option<Listed> {
+    // [12:720] -A INPUT -p tcp -m comment --comment "chaos:000000000000001f:3" -j DROP
+    let (counters, rule) = line.strip_prefix('[')?.split_once("] -A ")?;
+    let (_, number) = rule.split_once(mark)?;
+    let number = number.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()?;
+    let packets = counters.split(':').next()?.parse().ok()?;
+    Some(Listed { number, packets, rule: rule.to_owned() })
+}
+
+fn failed(error: std::io::Error) -> Failure {
+    let advice = match error.kind() {
+        std::io::ErrorKind::NotFound => ": install the package iptables",
+        _ => "",
+    };
+    Exit::Io.with_message(format!("its firewall: {error}{advice}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_rules_with_the_tag_of_a_fault_are_taken_for_its_own() {
+        let ours = "[12:720] -A INPUT -m comment --comment \"chaos:000000000000001f:3\" -j DROP";
+        let rule = "INPUT -m comment --comment \"chaos:000000000000001f:3\" -j DROP".to_owned();
+        assert_eq!(parse(ours, &mark(0x1f)), Some(Listed { number: 3, packets: 12, rule }));
+        assert_eq!(parse(ours, &mark(0x2f)), None);
+        assert_eq!(parse("[3:180] -A INPUT -s 10.0.0.9/32 -j DROP", &mark(0x1f)), None);
+    }
+
+    #[test]
+    fn every_rule_names_one_tcp_port_and_omits_an_unspecified_address() {
+        let rule = Rule {
+            chain: Chain::Input,
+            from: [0, 0, 0, 0].into(),
+            to: [10, 0, 0, 2].into(),
+            port: Port::Destination(7117),
+            action: Action::Drop,
+        };
+        let expected =
+            "-I INPUT -p tcp -d 10.0.0.2 -m comment --comment x -m tcp --dport 7117 -j DROP\n";
+        assert_eq!(rule.line("x"), expected);
+    }
+}

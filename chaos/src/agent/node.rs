@@ -1,0 +1,396 @@
+//! The process of a deployed node: how it is found, killed, paused, and made to run again.
+//!
+//! The node is the `kvnode` that listens on its port for clients. That needs no pid file, which
+//! could be stale, and no name of a unit, which could be another node's.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
+
+use crate::exit::{Exit, Failure};
+use crate::host::programs;
+use crate::process::Process;
+
+/// The beginning of the name of a node's program.
+const PROGRAM: &str = "kvnode";
+/// How long a process may take to end, to stop or to continue after a signal.
+const SIGNAL_WAIT: Duration = Duration::from_secs(10);
+/// How long a started node may take to listen. It does that before it loads its data.
+const START_WAIT: Duration = Duration::from_secs(30);
+/// The number of bytes of a failed start's output that an error message quotes.
+const QUOTED_LEN_MAX: u64 = 1000;
+/// The command that turns the watchdog of the packaged unit off until the next reboot.
+const WATCHDOG_OFF: &str = "install -D -m 0644 /usr/share/kvraft/chaos.conf \
+                            /run/systemd/system/kvnode@.service.d/chaos.conf && systemctl \
+                            daemon-reload && systemctl restart";
+
+/// The description by which a node's process is found on its host.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Locator {
+    /// The node's port for clients.
+    pub(crate) port: u16,
+    /// The addresses at which clients reach the node.
+    pub(crate) own: Vec<IpAddr>,
+    /// The addresses of the other nodes, which may run on this host with the same port.
+    pub(crate) others: Vec<IpAddr>,
+}
+
+/// A running node, as the controller gets to know it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeProcess {
+    pub(crate) process: Process,
+    pub(crate) is_paused: bool,
+    /// The service of systemd whose main process it is.
+    pub(crate) unit: Option<String>,
+    /// All addresses on which it listens, for clients, peers and HTTP.
+    pub(crate) listeners: Vec<SocketAddr>,
+}
+
+/// A node that is about to be killed or paused, with all that is needed to make it run again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Victim {
+    process: Process,
+    locator: Locator,
+    unit: Option<String>,
+    /// The command that starts the node instead of the unit, if it is not empty.
+    start: Vec<String>,
+    /// The working directory of the process, in which that command runs.
+    directory: PathBuf,
+    /// The ids of the user and the group of the process.
+    owner: [u32; 2],
+}
+
+/// The process of a node after its fault has ended.
+pub(super) enum Revived {
+    /// It is the same process, which was still paused or not.
+    Same { was_paused: bool },
+    /// chaos has started a new one.
+    Started(Process),
+    /// Something else had started a new one.
+    Replaced(Process),
+}
+
+impl Locator {
+    /// Returns the node's process, or `None` if it does not run.
+    pub(super) fn find(&self) -> Option<Process> {
+        let listening = listening();
+        let mut found = Vec::new();
+        for process in kvnodes() {
+            let listeners = listeners_of(process, &listening);
+            for listener in listeners.iter().filter(|listener| listener.port() == self.port) {
+                let address = listener.ip();
+                if address.is_unspecified() || self.own.contains(&address) {
+                    return Some(process);
+                }
+                // Clients may reach it through a translated address.
+                if !self.others.contains(&address) {
+                    found.push(process);
+                }
+            }
+        }
+        if let [only] = found[..] { Some(only) } else { None }
+    }
+
+    pub(super) fn describe(&self) -> Option<NodeProcess> {
+        let process = self.find()?;
+        let listeners = listeners_of(process, &listening());
+        Some(NodeProcess {
+            process,
+            is_paused: process.is_stopped(),
+            unit: unit_of(process),
+            listeners,
+        })
+    }
+}
+
+impl Victim {
+    /// Finds the node, which must be running. `start` is the command that starts it, if any.
+    pub(super) fn find(locator: &Locator, start: &[String]) -> Result<Victim, Failure> {
+        let process = locator.find().ok_or_else(not_running)?;
+        if process.is_stopped() {
+            return Err(Exit::Inconclusive.with_message("something else has paused the node"));
+        }
+        let directory = std::fs::read_link(format!("/proc/{}/cwd", process.pid));
+        let owner =
+            std::fs::metadata(format!("/proc/{}", process.pid)).map_err(|_| not_running())?;
+        Ok(Victim {
+            owner: [owner.uid(), owner.gid()],
+            process,
+            locator: locator.clone(),
+            unit: unit_of(process),
+            start: start.to_vec(),
+            directory: directory.ok().filter(|it| it.is_dir()).unwrap_or_else(|| "/".into()),
+        })
+    }
+
+    /// Fails if the node could not be started again.
+    pub(super) fn check_start(&self) -> Result<(), Failure> {
+        if self.unit.is_none() && self.start.is_empty() {
+            return Err(Exit::Unsupported.with_message(NO_START));
+        }
+        Ok(())
+    }
+
+    /// Kills the node with SIGKILL, and keeps systemd from restarting it.
+    pub(super) fn kill(&self) -> Result<(), Failure> {
+        if !self.signal(Signal::SIGKILL)? {
+            return Err(not_running());
+        }
+        if let Some(unit) = &self.unit {
+            systemctl(&["stop", "--", unit])?;
+        }
+        wait_after_signal("end", || self.process.has_ended())
+    }
+
+    /// Pauses the node with SIGSTOP.
+    pub(super) fn pause(&self) -> Result<(), Failure> {
+        if !self.signal(Signal::SIGSTOP)? {
+            return Err(not_running());
+        }
+        wait_after_signal("stop", || self.process.is_stopped())
+    }
+
+    /// Returns a warning if the watchdog of systemd would end a pause of this length.
+    pub(super) fn watchdog_warning(&self, lasts: Duration) -> Option<String> {
+        let unit = self.unit.as_ref()?;
+        let limit = property(unit, "WatchdogUSec")?;
+        let is_shorter = |limit: Duration| !limit.is_zero() && limit <= lasts;
+        humantime::parse_duration(&limit).is_ok_and(is_shorter).then(|| {
+            format!(
+                "systemd restarts a node that hangs for {limit}, which ends this pause. To turn that \
+                 off, run this on its host: {WATCHDOG_OFF} {}",
+                cli::words::quote(unit.as_bytes())
+            )
+        })
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.process.is_stopped()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.process.has_ended()
+    }
+
+    /// Makes the node run, whatever has become of it, and checks that it listens.
+    pub(super) fn revive(&self) -> Result<Revived, Failure> {
+        let was_paused = self.is_paused();
+        if self.signal(Signal::SIGCONT)? {
+            wait_after_signal("continue", || !self.is_paused())?;
+            return Ok(Revived::Same { was_paused });
+        }
+        if let Some(process) = self.locator.find() {
+            return Ok(Revived::Replaced(process));
+        }
+        self.check_start()?;
+        self.start().map(Revived::Started)
+    }
+
+    fn start(&self) -> Result<Process, Failure> {
+        let (mut command, shown) = match &self.unit {
+            Some(unit) if self.start.is_empty() => {
+                systemctl(&["start", "--", unit]).map_err(|failure| {
+                    Exit::Late.with_message(format!("the node does not start: {failure}"))
+                })?;
+                (None, format!("systemctl start {unit}"))
+            }
+            _ => (Some(detached(&self.start_words())), self.start.join(" ")),
+        };
+        let cannot = |error| Exit::Io.with_message(format!("cannot run `{shown}`: {error}"));
+        let output = tempfile::tempfile().map_err(cannot)?;
+        let spawn = |command: &mut Command| {
+            command.stdout(output.try_clone()?).stderr(output.try_clone()?);
+            command.current_dir(&self.directory).spawn()
+        };
+        let mut child = command.as_mut().map(spawn).transpose().map_err(cannot)?;
+        let deadline = Instant::now() + START_WAIT;
+        let how = loop {
+            if let Some(process) = self.locator.find() {
+                child.into_iter().for_each(reap_later);
+                return Ok(process);
+            }
+            // The command may be the node itself, or end as soon as it has started the node.
+            match child.as_mut().and_then(|child| child.try_wait().ok()?) {
+                Some(status) if !status.success() => {
+                    break format!("ended with {}", launcher::describe_exit(status));
+                }
+                _ if Instant::now() > deadline => {
+                    break format!("has not made it listen on port {}", self.locator.port);
+                }
+                // sleeps because nothing tells when a process listens
+                _ => std::thread::sleep(Duration::from_millis(20)),
+            }
+        };
+        let why = format!("the node does not start: `{shown}` {how}: {}", beginning_of(&output));
+        Err(Exit::Late.with_message(why.trim_end_matches(": ")))
+    }
+
+    /// Returns the command that starts the node. If that is `kvnode` itself, it runs as the node's
+    /// former user, because files that root had created would lock that user out.
+    fn start_words(&self) -> Vec<String> {
+        let [user, group] = self.owner;
+        let program = self.start[0].rsplit('/').next().unwrap_or_default();
+        if user == 0 || !program.starts_with(PROGRAM) {
+            return self.start.clone();
+        }
+        let switch = format!("setpriv --reuid={user} --regid={group} --clear-groups --");
+        switch.split(' ').map(String::from).chain(self.start.clone()).collect()
+    }
+
+    fn signal(&self, signal: Signal) -> Result<bool, Failure> {
+        self.process.signal(signal).map_err(|error| {
+            let pid = self.process.pid;
+            Exit::Io.with_message(format!("cannot send {signal} to process {pid}: {error}"))
+        })
+    }
+}
+
+/// The reason why a node cannot be killed.
+pub(crate) const NO_START: &str =
+    "it is no service of systemd, so chaos could not start it again: add `start` to its entry";
+
+fn not_running() -> Failure {
+    Exit::Inconclusive.with_message("the node is not running")
+}
+
+fn wait_after_signal(action: &str, is_done: impl Fn() -> bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + SIGNAL_WAIT;
+    while !is_done() {
+        if Instant::now() > deadline {
+            return Err(Exit::Io.with_message(format!("the node does not {action}")));
+        }
+        // sleeps because there is no notification about a process that is not our child
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    Ok(())
+}
+
+fn beginning_of(mut file: &File) -> String {
+    let mut bytes = Vec::new();
+    let _ = file.rewind().and_then(|()| file.take(QUOTED_LEN_MAX).read_to_end(&mut bytes));
+    String::from_utf8_lossy(&bytes).trim().to_owned()
+}
+
+/// Returns a command that goes on when the login which has started it ends. systemd may kill all
+/// processes of a login, so there the command also gets a scope of its own. Unlike a service, a
+/// scope stays in our namespaces.
+pub(super) fn detached(words: &[String]) -> Command {
+    let mut command = Command::new("setsid");
+    if runs_systemd() {
+        command.args(["systemd-run", "--scope", "--quiet", "--collect"]);
+    }
+    command.arg("--").args(words).stdin(Stdio::null());
+    command
+}
+
+/// Waits for a child in the background, so that it does not stay as a zombie.
+pub(super) fn reap_later(mut child: std::process::Child) {
+    std::thread::spawn(move || child.wait());
+}
+
+fn runs_systemd() -> bool {
+    let is_first = std::fs::read_to_string("/proc/1/comm").is_ok_and(|name| name == "systemd\n");
+    is_first && Path::new("/run/systemd/system").is_dir()
+}
+
+fn systemctl(args: &[&str]) -> Result<String, Failure> {
+    programs::run("systemctl", args, "").map_err(|error| Exit::Io.with_message(error))
+}
+
+fn property(unit: &str, name: &str) -> Option<String> {
+    let value = systemctl(&["show", "--value", "--property", name, "--", unit]).ok()?;
+    Some(value.trim().to_owned())
+}
+
+/// Returns the service of systemd whose main process this is. A node that merely runs inside a
+/// service, such as cron, has none.
+fn unit_of(process: Process) -> Option<String> {
+    // 0::/system.slice/system-kvnode.slice/kvnode@n1.service
+    let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).ok()?;
+    let mut names = groups.lines().filter_map(|line| line.rsplit('/').next());
+    let unit = names.find(|name| name.ends_with(".service")).filter(|_| runs_systemd())?;
+    (property(unit, "MainPID")? == process.pid.to_string()).then(|| unit.to_owned())
+}
+
+/// Returns the processes whose program is named `kvnode`.
+fn kvnodes() -> impl Iterator<Item = Process> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let is_kvnode = |entry: &std::fs::DirEntry| {
+        std::fs::read(entry.path().join("comm"))
+            .is_ok_and(|name| name.starts_with(PROGRAM.as_bytes()))
+    };
+    entries.filter(is_kvnode).filter_map(|it| Process::find(it.file_name().to_str()?.parse().ok()?))
+}
+
+/// Returns the inodes of the sockets that a process has open.
+pub(super) fn sockets_of(process: Process) -> BTreeSet<u64> {
+    let inode = |entry: io::Result<std::fs::DirEntry>| {
+        let target = std::fs::read_link(entry.ok()?.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    };
+    let entries = std::fs::read_dir(format!("/proc/{}/fd", process.pid)).into_iter().flatten();
+    entries.filter_map(inode).collect()
+}
+
+fn listeners_of(process: Process, listening: &[(u64, SocketAddr)]) -> Vec<SocketAddr> {
+    let sockets = sockets_of(process);
+    listening.iter().filter(|(inode, _)| sockets.contains(inode)).map(|it| it.1).collect()
+}
+
+/// Returns the inode and the address of each listening TCP socket in our network namespace.
+fn listening() -> Vec<(u64, SocketAddr)> {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string);
+    tables.iter().flatten().flat_map(|table| table.lines()).filter_map(parse_listener).collect()
+}
+
+/// Parses a line of /proc/net/tcp or tcp6, if it is about a listening socket. An address is
+/// written as hexadecimal words of 32 bits, each in the byte order of the machine.
+fn parse_listener(line: &str) -> Option<(u64, SocketAddr)> {
+    const LISTEN: &str = "0A";
+    let fields = Vec::from_iter(line.split_whitespace());
+    let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+    let (address, port) = local.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..address.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let address: IpAddr = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(bytes) => Ipv4Addr::from(bytes).into(),
+        Err(_) => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).into(),
+    };
+    Some((inode.parse().ok()?, SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn the_listeners_of_a_process_are_found_in_both_address_families() {
+        let us = Process::find(std::process::id().cast_signed()).unwrap();
+        // A machine may have no IPv6.
+        let sockets = ["127.0.0.1:0", "[::1]:0"].map(TcpListener::bind);
+        let found = listeners_of(us, &listening());
+        for socket in sockets.iter().flatten() {
+            assert!(found.contains(&socket.local_addr().unwrap()), "{socket:?} in {found:?}");
+        }
+    }
+
+    #[test]
+    fn another_program_on_the_port_of_a_node_is_not_taken_for_the_node() {
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        let locator = Locator { port: address.port(), own: vec![address.ip()], others: Vec::new() };
+        assert_eq!(locator.find(), None);
+    }
+}

@@ -1,0 +1,535 @@
+//! The hosts of a cluster that somebody has deployed. chaos reaches each through a command such as
+//! `ssh db1 sudo`, which starts an [agent](crate::agent) there.
+//!
+//! The hosts keep their faults themselves, each with a deadline. So this side has no state that
+//! must survive: any later command, on any machine, learns the active faults by asking the hosts.
+
+mod checks; // the checks before the first fault
+pub(crate) mod doctor; // the same checks, one by one
+pub(crate) mod file; // the cluster file
+mod host; // one node, and the way to its host
+mod links; // from links to firewall rules
+mod session; // the connection to an agent
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use sim::names;
+
+use self::file::{CLIENTS, ClusterFile};
+use self::host::Host;
+use self::links::Endpoint;
+use super::active::{ActiveFault, Until};
+use super::health::{Contact, Monitor};
+use super::{Hosts, NodeState, Order, ms};
+use crate::agent::faults::{HostChange, Label, Part, Report};
+use crate::agent::firewall::{Action, Rule};
+use crate::agent::node::NO_START;
+use crate::agent::{Inspection, Request};
+use crate::exit::{Exit, Failure};
+use crate::fault::aim::{Change, Link};
+use crate::fault::effect::Effect;
+use crate::fault::target::Layout;
+use crate::fault::{Fault, ProcessFault};
+use crate::host::link::Policy;
+use crate::process::Process;
+
+/// The kinds of faults that a deployed cluster supports. None of them touches a node's files.
+pub(crate) const KINDS: [&str; 7] = [
+    names::KILL,
+    names::RESTART,
+    names::PAUSE,
+    names::PARTITION,
+    names::ONE_WAY,
+    names::LOSS,
+    names::RESET,
+];
+/// How much later than planned the hosts end a fault by themselves.
+pub(crate) const GRACE: Duration = Duration::from_secs(10);
+/// How long a healed node may take to answer. It may have to load its data.
+const ANSWER_WAIT: Duration = Duration::from_secs(60);
+
+/// The nodes of a deployed cluster, and the faults that their hosts have.
+pub(crate) struct Deployed {
+    file: ClusterFile,
+    /// The nodes, with the voters first once the cluster is identified.
+    hosts: Vec<Host>,
+    voters: usize,
+    /// The names of the nodes that answered when the hosts were checked.
+    answering: BTreeSet<String>,
+    endpoints: Vec<Endpoint>,
+    /// The links whose rules are known to meet their packets.
+    checked_links: BTreeSet<Link>,
+    faults: BTreeMap<u64, Spread>,
+    /// The process that each node should have, as long as chaos does not kill it.
+    expected: BTreeMap<usize, Process>,
+}
+
+/// A fault, as it is spread over the hosts.
+struct Spread {
+    token: u64,
+    /// The hosts whose part has not been undone yet.
+    hosts: Vec<usize>,
+    /// The affected links, or none if it is a fault of the nodes on `hosts`.
+    links: Vec<Link>,
+    /// The effect of the parts that have been undone.
+    done: Effect,
+    /// Whether this process has injected it.
+    is_ours: bool,
+}
+
+impl Deployed {
+    /// Describes the cluster of a file. Nothing is contacted yet.
+    pub(crate) fn new(file: ClusterFile) -> Deployed {
+        let hosts = Host::all_of(&file);
+        Deployed {
+            file,
+            voters: hosts.len(),
+            hosts,
+            answering: BTreeSet::new(),
+            endpoints: Vec::new(),
+            checked_links: BTreeSet::new(),
+            faults: BTreeMap::new(),
+            expected: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn file(&self) -> &ClusterFile {
+        &self.file
+    }
+
+    pub(crate) fn layout(&self) -> Layout {
+        let names = self.hosts.iter().map(Host::name).chain([CLIENTS]).map(String::from).collect();
+        Layout { names, nodes: self.hosts.len(), voters: self.voters }
+    }
+
+    pub(crate) fn contact(&self) -> Contact {
+        let endpoints = self.hosts.iter().map(|host| host.entry.client.clone()).collect();
+        Contact { endpoints, options: self.file.options.clone() }
+    }
+
+    pub(super) fn monitor(&self) -> Monitor {
+        Monitor::remote(self.contact())
+    }
+
+    /// Returns a row for each node with its name, its address and the way to its host.
+    pub(crate) fn describe(&self) -> Vec<[String; 3]> {
+        let row = |host: &Host| {
+            let way = if host.has_access() { host.way() } else { "-".into() };
+            [host.name().into(), host.entry.client.clone(), way]
+        };
+        self.hosts.iter().map(row).collect()
+    }
+
+    /// Asks every host within reach for its node and its faults. An error does not keep the others
+    /// from being asked.
+    pub(crate) fn inspect(&mut self) -> Result<(), Failure> {
+        let hosts = self.hosts_where(Host::has_access);
+        let mut failures = Vec::new();
+        for (host, reply) in self.ask_each::<Inspection>(&hosts, |_| Request::Inspect) {
+            self.hosts[host].inspection = reply.map_err(|it| failures.push(it)).unwrap_or_default();
+        }
+        Failure::of_all(failures).map_or(Ok(()), Err)
+    }
+
+    /// Makes the checks that every fault needs, and keeps other controllers from injecting any.
+    ///
+    /// # Errors
+    ///
+    /// A host is unreachable or in use, a right is missing, or the file does not fit the cluster.
+    pub(crate) fn prepare(&mut self) -> Result<(), Failure> {
+        let hosts = self.hosts_where(Host::has_access);
+        all_succeeded(self.ask_each::<()>(&hosts, |_| Request::Claim))?;
+        self.inspect()?;
+        self.answering = self.identify()?;
+        for node in self.hosts_where(Host::has_access) {
+            self.verify(node, self.answering.contains(self.hosts[node].name()))?;
+        }
+        self.find_endpoints()
+    }
+
+    /// Lets other controllers inject faults again.
+    pub(crate) fn release(&mut self) -> Result<(), Failure> {
+        let hosts = self.hosts_where(Host::has_access);
+        all_succeeded(self.ask_each::<()>(&hosts, |_| Request::Release))
+    }
+
+    /// Checks that every node can be killed and started, and expects it to run from now on.
+    pub(crate) fn check_all_nodes(&mut self) -> Result<(), Failure> {
+        for node in 0..self.hosts.len() {
+            let process = self.check_node(node, ProcessFault::Kill)?;
+            self.expected.insert(node, process);
+        }
+        Ok(())
+    }
+
+    /// Returns the process of a node, or fails if this fault cannot be injected into it.
+    fn check_node(&self, node: usize, fault: ProcessFault) -> Result<Process, Failure> {
+        let no_node = || Exit::Usage.with_message("chaos has no way to the processes of clients");
+        let host = self.hosts.get(node).ok_or_else(no_node)?;
+        let name = host.name();
+        match &host.inspection.process {
+            _ if !host.has_access() => Err(host.no_access()),
+            None => Err(Exit::Inconclusive.with_message(format!("{name} is not running"))),
+            Some(_) if !host.is_verified => {
+                Err(Exit::Inconclusive.with_message(format!("{name} does not answer")))
+            }
+            Some(found)
+                if fault != ProcessFault::Pause
+                    && found.unit.is_none()
+                    && host.entry.start.is_empty() =>
+            {
+                Err(Exit::Unsupported.with_message(format!("{name}: {NO_START}")))
+            }
+            Some(found) => Ok(found.process),
+        }
+    }
+
+    /// Takes over the faults that the hosts had when they were last inspected.
+    pub(super) fn adopt_faults(&mut self) -> Vec<ActiveFault> {
+        let layout = self.layout();
+        let mut parts = BTreeMap::<(u64, u64), Vec<(usize, &Report)>>::new();
+        for (node, host) in self.hosts.iter().enumerate() {
+            for report in &host.inspection.faults {
+                let Some(label) = &report.label else { continue };
+                parts.entry((label.id, report.token)).or_default().push((node, report));
+            }
+        }
+        let mut adopted = Vec::new();
+        for ((mut id, token), parts) in parts {
+            let Some((_, report)) = parts.iter().find(|(_, it)| it.left_ms.is_some()) else {
+                continue;
+            };
+            // Two controllers that reach different hosts may have used the same number.
+            while self.faults.contains_key(&id) {
+                id += 1;
+            }
+            let hosts = Vec::from_iter(parts.iter().map(|(host, _)| *host));
+            let Label { fault, targets, links, .. } = report.label.clone().expect("it is filtered");
+            let find = |[from, to]: &[String; 2]| layout.find(from).zip(layout.find(to));
+            let (change, links) = match links {
+                Some((action, names)) => {
+                    let links = Vec::from_iter(names.iter().filter_map(find));
+                    (Change::Links(policy_of(action), links.clone()), links)
+                }
+                // A pause takes a node out of the cluster just as a kill does.
+                None => (Change::Processes(ProcessFault::Kill, hosts.clone()), Vec::new()),
+            };
+            let now = Instant::now();
+            let begun = now.checked_sub(Duration::from_millis(report.age_ms)).unwrap_or(now);
+            let until = report.left_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
+            let slowdown = Duration::ZERO;
+            adopted.push(ActiveFault { id, fault, targets, change, slowdown, begun, until });
+            let done = Effect::default();
+            self.faults.insert(id, Spread { token, hosts, links, done, is_ours: false });
+        }
+        adopted
+    }
+
+    /// Returns whether the hosts have ended a fault without being told to by this process.
+    pub(crate) fn has_ended(&mut self, id: u64) -> Result<bool, Failure> {
+        self.inspect()?;
+        Ok(self.reports_of(id).all(|report| report.left_ms.is_none()))
+    }
+
+    /// Waits until the nodes with these names answer, unless a fault still affects them.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late` if one exits, or does not answer in time.
+    pub(crate) fn await_answers(&mut self, names: &[String]) -> Result<(), Failure> {
+        let monitor = self.monitor();
+        for node in self.hosts_where(|host| names.iter().any(|name| name == host.name())) {
+            let is_hit = |fault: &Spread| {
+                fault.holds(node) || fault.links.iter().any(|it| it.0 == node || it.1 == node)
+            };
+            if self.faults.values().any(is_hit) {
+                continue;
+            }
+            let host = &mut self.hosts[node];
+            monitor.await_for(ANSWER_WAIT, || {
+                let Err(error) = monitor.driver()?.status(&host.entry.client) else {
+                    return Ok(Ok(()));
+                };
+                let name = host.name();
+                let failure = Exit::Late.with_message(format!("{name} does not answer: {error}"));
+                let inspection: Inspection = host.ask(&Request::Inspect)?;
+                if inspection.process.is_some() { Ok(Err(failure)) } else { Err(failure) }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the user should know besides the active faults: which hosts could not be asked,
+    /// and which nodes are down or paused without a fault.
+    pub(crate) fn remarks(&self) -> Vec<String> {
+        let remark = |(node, host): (usize, &Host)| {
+            let is_held = self.faults.values().any(|fault| fault.holds(node));
+            if !host.has_access() {
+                Some(format!("{}. Until then chaos cannot see its faults", host.no_access()))
+            } else if host.failure().is_none() && !host.is_running() && !is_held {
+                Some(format!("{} is down or paused, but not by a fault of chaos", host.name()))
+            } else {
+                None
+            }
+        };
+        self.hosts.iter().enumerate().filter_map(remark).collect()
+    }
+
+    /// Makes one more attempt to reach the hosts that were lost, when they are next needed.
+    pub(crate) fn retry_lost_hosts(&mut self) {
+        self.hosts.iter_mut().for_each(Host::retry);
+    }
+
+    fn hosts_where(&self, is_wanted: impl Fn(&Host) -> bool) -> Vec<usize> {
+        (0..self.hosts.len()).filter(|host| is_wanted(&self.hosts[*host])).collect()
+    }
+
+    /// Sends each of these hosts its request, so that all work at the same time, and then collects
+    /// the replies.
+    fn ask_each<T: DeserializeOwned>(
+        &mut self,
+        hosts: &[usize],
+        request: impl Fn(usize) -> Request,
+    ) -> Vec<(usize, Result<T, Failure>)> {
+        for host in hosts {
+            self.hosts[*host].send(&request(*host));
+        }
+        hosts.iter().map(|host| (*host, self.hosts[*host].receive())).collect()
+    }
+
+    fn rules_for(&self, link: Link, action: Action) -> Result<(usize, Vec<Rule>), Failure> {
+        links::rules(&self.endpoints, link, action)
+            .map_err(|why| Exit::Unsupported.with_message(why))
+    }
+
+    /// Returns the reports on the remaining parts of a fault, as of the last inspection.
+    fn reports_of(&self, id: u64) -> impl Iterator<Item = &Report> {
+        self.faults.get(&id).into_iter().flat_map(|fault| {
+            let reports = fault.hosts.iter().flat_map(|host| &self.hosts[*host].inspection.faults);
+            reports.filter(|report| report.token == fault.token)
+        })
+    }
+
+    /// Returns what each host has to do for a change, after checking that it can take effect.
+    fn parts_of(&mut self, change: &Change) -> Result<BTreeMap<usize, HostChange>, Failure> {
+        match change {
+            Change::Processes(fault, nodes) => {
+                self.check_running()?;
+                let change = if *fault == ProcessFault::Pause {
+                    HostChange::Pause
+                } else {
+                    HostChange::Kill
+                };
+                let part =
+                    |node: &usize| self.check_node(*node, *fault).map(|_| (*node, change.clone()));
+                nodes.iter().map(part).collect()
+            }
+            Change::Links(policy, links) => {
+                self.check_links(links)?;
+                let mut parts = BTreeMap::<usize, Vec<Rule>>::new();
+                for link in links {
+                    let (host, rules) = self.rules_for(*link, action_of(policy))?;
+                    parts.entry(host).or_default().extend(rules);
+                }
+                Ok(parts
+                    .into_iter()
+                    .map(|(host, rules)| (host, HostChange::Rules(rules)))
+                    .collect())
+            }
+            Change::Transfer(_) => Ok(BTreeMap::new()),
+        }
+    }
+
+    /// Has the hosts undo their parts of a fault. One that fails does not hold up the others.
+    fn undo(&mut self, id: u64) -> Result<(), Failure> {
+        let Some(mut fault) = self.faults.remove(&id) else { return Ok(()) };
+        let end = |_| Request::End { token: fault.token, forget: fault.is_ours };
+        let mut failures = Vec::new();
+        for (host, reply) in self.ask_each::<Option<Report>>(&fault.hosts, end) {
+            match reply.and_then(|report| self.note_undone(host, &fault).map(|()| report)) {
+                Ok(report) => {
+                    // A host that has rebooted knows nothing of the fault, and no longer has it.
+                    let report = report.unwrap_or_default();
+                    self.warn(host, &report);
+                    fault.done = fault.done.with(&report.effect);
+                    fault.hosts.retain(|other| *other != host);
+                }
+                Err(failure) => failures.push(failure),
+            }
+        }
+        self.faults.insert(id, fault);
+        Failure::of_all(failures).map_or(Ok(()), Err)
+    }
+
+    /// Learns the new process of a node whose fault has just been undone.
+    fn note_undone(&mut self, node: usize, fault: &Spread) -> Result<(), Failure> {
+        if !fault.holds(node) {
+            return Ok(());
+        }
+        let host = &mut self.hosts[node];
+        host.inspection = host.ask(&Request::Inspect)?;
+        if let (Some(expected), Some(found)) =
+            (self.expected.get_mut(&node), &host.inspection.process)
+        {
+            *expected = found.process;
+        }
+        Ok(())
+    }
+
+    fn warn(&self, host: usize, report: &Report) {
+        if let Some(warning) = &report.warning {
+            // A closed stderr must not keep a fault from being healed.
+            let _ = writeln!(std::io::stderr(), "warning: {}: {warning}", self.hosts[host].name());
+        }
+    }
+}
+
+impl Hosts for Deployed {
+    fn check(&self, fault: &Fault) -> Result<(), Failure> {
+        check_kind(fault.kind())
+    }
+
+    fn begin(&mut self, order: &Order<'_>) -> Result<(), Failure> {
+        let parts = self.parts_of(order.change)?;
+        let lasts = match order.until {
+            Until::Healed => self.file.fault_time_max,
+            Until::Elapsed(time) => time,
+            Until::Planned(time) => time + GRACE,
+        };
+        let mut label = Label {
+            id: order.id,
+            fault: order.fault.into(),
+            targets: order.targets.into(),
+            links: None,
+        };
+        let token = fastrand::u64(..);
+        let hosts = Vec::from_iter(parts.keys().copied());
+        let done = Effect::default();
+        let mut fault =
+            Spread { token, hosts: hosts.clone(), links: Vec::new(), done, is_ours: true };
+        if let Change::Links(policy, links) = order.change {
+            let names = self.layout().names;
+            let named = links.iter().map(|(from, to)| [names[*from].clone(), names[*to].clone()]);
+            label.links = Some((action_of(policy), named.collect()));
+            fault.links.clone_from(links);
+        }
+        self.faults.insert(order.id, fault);
+        let begin = |host: usize| {
+            let change = parts[&host].clone();
+            Request::Begin(Part { token, label: Some(label.clone()), change, lasts_ms: ms(lasts) })
+        };
+        for (host, report) in self.ask_each::<Report>(&hosts, begin) {
+            self.warn(host, &report?);
+        }
+        if let Change::Processes(ProcessFault::Restart, _) = order.change {
+            self.undo(order.id)?;
+        }
+        Ok(())
+    }
+
+    fn is_in_force(&self, id: u64) -> bool {
+        self.faults.get(&id).is_some_and(|fault| !fault.hosts.is_empty())
+    }
+
+    fn holds(&self, id: u64, host: usize) -> bool {
+        self.faults.get(&id).is_some_and(|fault| fault.holds(host))
+    }
+
+    fn effect(&mut self, id: u64) -> Result<Effect, Failure> {
+        Ok(self.reports_of(id).fold(Effect::default(), |sum, report| sum.with(&report.effect)))
+    }
+
+    fn end(&mut self, id: u64) -> Result<Effect, Failure> {
+        self.undo(id)?;
+        Ok(self.faults.remove(&id).map(|fault| fault.done).unwrap_or_default())
+    }
+
+    fn turn(&mut self) -> Result<(), Failure> {
+        self.hosts.iter_mut().filter(|host| host.is_verified).try_for_each(Host::check_alive)
+    }
+
+    fn check_running(&mut self) -> Result<(), Failure> {
+        if self.expected.is_empty() {
+            return Ok(());
+        }
+        self.inspect()?;
+        for (node, expected) in &self.expected {
+            let host = &self.hosts[*node];
+            let found = host.inspection.process.as_ref().map(|found| found.process);
+            let is_held = self.faults.values().any(|fault| fault.holds(*node));
+            if !is_held && found != Some(*expected) {
+                return Err(Exit::Late.with_message(format!(
+                    "{} ({}) has exited, although chaos did not kill it: its log says why",
+                    host.name(),
+                    host.way()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn node_states(&mut self) -> Vec<NodeState> {
+        let state = |host: &Host| {
+            let process = host.inspection.process.as_ref();
+            let word = match process {
+                _ if !host.has_access() => "-",
+                _ if host.failure().is_some() => "unreachable",
+                Some(process) if process.is_paused => "paused",
+                Some(_) => "running",
+                None => "down",
+            };
+            let (address, _) = host.entry.client.rsplit_once(':').unwrap_or_default();
+            NodeState {
+                process: word.into(),
+                pid: process.map(|found| found.process.pid.cast_unsigned()),
+                address: address.into(),
+                ..NodeState::default()
+            }
+        };
+        self.hosts.iter().map(state).collect()
+    }
+}
+
+impl Spread {
+    fn holds(&self, node: usize) -> bool {
+        self.links.is_empty() && self.hosts.contains(&node)
+    }
+}
+
+/// Fails if a deployed cluster does not support this kind of fault.
+pub(crate) fn check_kind(kind: &str) -> Result<(), Failure> {
+    if KINDS.contains(&kind) {
+        return Ok(());
+    }
+    Err(Exit::Unsupported.with_message(format!(
+        "{kind} needs a cluster that chaos has started. A deployed one supports {}",
+        KINDS.join(", ")
+    )))
+}
+
+fn action_of(policy: &Policy) -> Action {
+    match policy {
+        Policy { cut: true, .. } => Action::Drop,
+        Policy { reset: true, .. } => Action::Reset,
+        Policy { loss, .. } => Action::Lose(*loss),
+    }
+}
+
+fn policy_of(action: Action) -> Policy {
+    let good = Policy::default();
+    match action {
+        Action::Count => good,
+        Action::Drop => Policy { cut: true, ..good },
+        Action::Reset => Policy { reset: true, ..good },
+        Action::Lose(loss) => Policy { loss, ..good },
+    }
+}
+
+/// Fails with the errors among the replies of several hosts, if there are any.
+fn all_succeeded<T>(replies: Vec<(usize, Result<T, Failure>)>) -> Result<(), Failure> {
+    let failures = replies.into_iter().filter_map(|(_, reply)| reply.err());
+    Failure::of_all(failures.collect()).map_or(Ok(()), Err)
+}

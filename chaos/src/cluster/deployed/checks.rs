@@ -1,0 +1,254 @@
+//! The checks before the first fault: that the file describes one whole cluster, that each `run`
+//! command leads to the host of its node, and that firewall rules would meet their packets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clerk::ClerkError;
+use wire::address::Address;
+use wire::{MemberRole, NodeStatus};
+
+use super::host::Host;
+use super::links::{self, Endpoint};
+use super::{Deployed, all_succeeded};
+use crate::agent::faults::{HostChange, Part, Report};
+use crate::agent::firewall::{Action, Port, Rule};
+use crate::agent::{Request, Route};
+use crate::cluster::health::cannot_ask;
+use crate::cluster::ms;
+use crate::exit::{Exit, Failure};
+use crate::fault::aim::Link;
+
+/// The timeout of a status request to a single node.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of connections by which chaos recognises the process of a node. Other clients hardly
+/// ever open as many to another process in the same moment.
+const TELLTALE_CONNECTIONS: usize = 8;
+/// How long a link may take to carry a packet. Nodes ping each other with every heartbeat.
+const TRAFFIC_WAIT: Duration = Duration::from_secs(5);
+/// The deadline of the rules that count those packets.
+const COUNTING_TIME: Duration = Duration::from_secs(30);
+
+impl Deployed {
+    /// Checks that the file names exactly the members of one cluster, and puts the voters first.
+    /// From then on, clients accept no other cluster. Returns the names of the nodes that answer.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Usage` if the file is wrong, and `Exit::Late` if no node answers.
+    pub(crate) fn identify(&mut self) -> Result<BTreeSet<String>, Failure> {
+        let wrong =
+            |why: String| Exit::Usage.with_message(format!("{}: {why}", self.file.path.display()));
+        let answers = self.ask_nodes();
+        let mut statuses: Vec<&NodeStatus> = Vec::new();
+        for (host, answer) in self.hosts.iter().zip(&answers) {
+            let (name, client) = (host.name(), &host.entry.client);
+            match answer {
+                Some(Err(error @ (ClerkError::Refused { .. } | ClerkError::Denied { .. }))) => {
+                    return Err(wrong(format!("{name} refuses chaos: {error}")));
+                }
+                Some(Ok(status)) if status.name != name => {
+                    let other = &status.name;
+                    return Err(wrong(format!("the node at {client} is {other}, not {name}")));
+                }
+                Some(Ok(status)) => statuses.push(status),
+                Some(Err(_)) | None => {}
+            }
+        }
+        let Some(newest) = statuses.iter().max_by_key(|status| status.applied_index) else {
+            let errors = answers.iter().flatten().filter_map(|answer| answer.as_ref().err());
+            let errors = String::from_iter(errors.map(|error| format!("; {error}")));
+            return Err(Exit::Late.with_message(format!("no node of the cluster answers{errors}")));
+        };
+        let is_foreign = |status: &&&NodeStatus| {
+            let origins = status.origin().zip(newest.origin());
+            status.cluster_id != newest.cluster_id || origins.is_some_and(|(a, b)| a != b)
+        };
+        if let Some(foreign) = statuses.iter().find(is_foreign) {
+            let (a, b) = (&newest.name, &foreign.name);
+            return Err(wrong(format!("{a} and {b} belong to different clusters")));
+        }
+        let members = BTreeMap::from_iter(newest.members.iter().map(|it| (it.name.as_str(), it)));
+        if !members.keys().copied().eq(BTreeSet::from_iter(self.hosts.iter().map(Host::name))) {
+            let names = Vec::from_iter(members.into_keys()).join(", ");
+            return Err(wrong(format!("the cluster's members are {names}: give each one entry")));
+        }
+        let is_voter = |host: &Host| members[host.name()].role == MemberRole::Voter;
+        self.hosts.sort_by_key(|host| !is_voter(host));
+        self.voters = self.hosts.iter().filter(|host| is_voter(host)).count();
+        for host in &mut self.hosts {
+            host.peer_addr = Some(members[host.name()].peer_addr.clone());
+        }
+        self.file.options.cluster_id = Some(newest.cluster_id);
+        self.file.options.origin = newest.origin();
+        Ok(statuses.iter().map(|status| status.name.clone()).collect())
+    }
+
+    /// Asks all nodes for their status at the same time, except those that are known to be paused.
+    fn ask_nodes(&self) -> Vec<Option<Result<NodeStatus, ClerkError>>> {
+        let contact = self.contact();
+        let is_paused =
+            |host: &Host| host.inspection.process.as_ref().is_some_and(|it| it.is_paused);
+        let paused = self.hosts_where(is_paused);
+        let status = &|node: usize| {
+            let ask =
+                || contact.only(node).driver(STATUS_TIMEOUT)?.status(&contact.endpoints[node]);
+            (!paused.contains(&node)).then(ask)
+        };
+        std::thread::scope(|scope| {
+            let threads =
+                Vec::from_iter((0..self.hosts.len()).map(|node| scope.spawn(move || status(node))));
+            threads.into_iter().map(|thread| thread.join().expect("no panic")).collect()
+        })
+    }
+
+    /// Checks that the agent of a node runs on that node's host, and not on one of a similar
+    /// cluster. chaos opens connections to the node, and the agent must see them arrive.
+    ///
+    /// A node that does not answer cannot be checked. Its host is used only if it has a fault of
+    /// that node, because it was checked when the fault was injected.
+    pub(super) fn verify(&mut self, node: usize, does_answer: bool) -> Result<(), Failure> {
+        let contact = self.contact().only(node);
+        let host = &mut self.hosts[node];
+        if !does_answer {
+            host.is_verified = host.inspection.faults.iter().any(|it| it.left_ms.is_some());
+            return Ok(());
+        }
+        let before: BTreeSet<u64> = host.ask(&Request::Sockets)?;
+        let connect = |_| {
+            let mut driver = contact.driver(STATUS_TIMEOUT)?;
+            driver.status(&host.entry.client).map(|_| driver)
+        };
+        let connections: Result<Vec<_>, _> = (0..TELLTALE_CONNECTIONS).map(connect).collect();
+        let _open = connections.map_err(cannot_ask)?;
+        let during: BTreeSet<u64> = host.ask(&Request::Sockets)?;
+        host.is_verified = during.difference(&before).count() >= TELLTALE_CONNECTIONS;
+        if host.is_verified {
+            return Ok(());
+        }
+        let found = if during.is_empty() { "no kvnode" } else { "another kvnode" };
+        Err(Exit::Usage.with_message(format!(
+            "{}: {} answers at {}, but on the host of its entry ({}) {found} listens on that port: \
+             correct its `run` or its `client`",
+            self.file.path.display(),
+            host.name(),
+            host.entry.client,
+            host.way()
+        )))
+    }
+
+    /// Finds the addresses that the packets of each node have, by asking the hosts.
+    pub(super) fn find_endpoints(&mut self) -> Result<(), Failure> {
+        let mut endpoints = Vec::from_iter(self.hosts.iter().map(endpoint_of));
+        let addresses = self.hosts.iter().map(|host| host.peer_addr.clone().unwrap_or_default());
+        let request = Request::Routes(addresses.collect());
+        let verified = self.hosts_where(|host| host.is_verified);
+        for (from, routes) in self.ask_each::<Vec<Vec<Route>>>(&verified, |_| request.clone()) {
+            links::add_routes(&mut endpoints, from, &routes?);
+        }
+        self.endpoints = endpoints;
+        Ok(())
+    }
+
+    /// Checks that rules for these links would meet their packets, by adding rules that only count
+    /// them for a moment. It also tries the kinds of rules that faults need.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Unsupported` if a firewall lacks something, or if a link between running nodes shows
+    /// no packets.
+    pub(crate) fn check_links(&mut self, links: &[Link]) -> Result<(), Failure> {
+        let links = Vec::from_iter(links.iter().filter(|link| !self.checked_links.contains(link)));
+        let mut parts = BTreeMap::<usize, Vec<Rule>>::new();
+        let mut silent = Vec::new();
+        for link in links.iter().copied() {
+            let (host, rules) = self.rules_for(*link, Action::Count)?;
+            let part = parts.entry(host).or_default();
+            // Replies need a request, but a node pings or dials its peers whatever has happened.
+            let is_request = |(_, rule): &(usize, &Rule)| matches!(rule.port, Port::Destination(_));
+            let numbers = (part.len()..).zip(&rules).filter(is_request).map(|(number, _)| number);
+            let numbers = Vec::from_iter(numbers);
+            if !numbers.is_empty() && self.should_carry_packets(*link) {
+                silent.push((*link, host, numbers));
+            }
+            part.extend(rules);
+        }
+        for rules in parts.values_mut() {
+            // No packet goes to port 0.
+            let idle = Rule { port: Port::Destination(0), ..rules[0] };
+            rules.extend([Action::Lose(0.5), Action::Reset].map(|action| Rule { action, ..idle }));
+        }
+        let token = fastrand::u64(..);
+        let hosts = Vec::from_iter(parts.keys().copied());
+        let begin = |host: usize| {
+            let change = HostChange::Rules(parts[&host].clone());
+            Request::Begin(Part { token, label: None, change, lasts_ms: ms(COUNTING_TIME) })
+        };
+        let begun = all_succeeded(self.ask_each::<Report>(&hosts, begin));
+        let counted = begun.and_then(|()| self.await_packets(token, silent));
+        let end = |_| Request::End { token, forget: true };
+        let ended = all_succeeded(self.ask_each::<Option<Report>>(&hosts, end));
+        counted.and(ended)?;
+        self.checked_links.extend(links);
+        Ok(())
+    }
+
+    /// Returns whether both ends of a link run, and no fault affects it in either direction.
+    fn should_carry_packets(&self, (from, to): Link) -> bool {
+        let is_down = |node: usize| {
+            self.hosts.get(node).is_some_and(|host| !self.answering.contains(host.name()))
+        };
+        let is_faulty = |link| self.faults.values().any(|fault| fault.links.contains(&link));
+        !(is_down(from) || is_down(to) || is_faulty((from, to)) || is_faulty((to, from)))
+    }
+
+    /// Waits until each of the links in `silent` has carried a packet. Each comes with the host
+    /// that counts its packets, and the numbers of the rules there.
+    fn await_packets(
+        &mut self,
+        token: u64,
+        mut silent: Vec<(Link, usize, Vec<usize>)>,
+    ) -> Result<(), Failure> {
+        let monitor = self.monitor();
+        let layout = self.layout();
+        monitor.await_for(TRAFFIC_WAIT, || {
+            if silent.iter().any(|((from, _), ..)| *from >= layout.nodes) {
+                monitor.overview()?; // chaos is a client, too
+            }
+            self.inspect()?;
+            silent.retain(|(_, host, numbers)| {
+                let reports = &self.hosts[*host].inspection.faults;
+                let report = reports.iter().find(|report| report.token == token);
+                let packets = |number: &usize| report.and_then(|it| *it.packets.get(*number)?);
+                !numbers.iter().any(|number| packets(number) > Some(0))
+            });
+            let Some(((from, to), host, _)) = silent.first() else { return Ok(Ok(())) };
+            let [from, to, host] = [from, to, host].map(|host| &layout.names[*host]);
+            Ok(Err(Exit::Unsupported.with_message(format!(
+                "a network fault would have no effect: the firewall of {host} has seen no packet \
+                 from {from} to {to} in {TRAFFIC_WAIT:?}. Something else may block that link or \
+                 translate its addresses. Nodes that share a machine need kvnode 0.4.0, and must \
+                 each listen on their own address"
+            ))))
+        })
+    }
+}
+
+/// Returns what is known about the packets of a node without asking the other hosts.
+fn endpoint_of(host: &Host) -> Endpoint {
+    let peer = host.peer_addr.as_ref().and_then(|address| address.parse::<Address>().ok());
+    let peer_port = peer.as_ref().map_or(0, |address| address.port);
+    let listeners = match &host.inspection.process {
+        Some(process) => process.listeners.clone(),
+        // It may be started while a fault of its links lasts.
+        None => host.usual_listeners(),
+    };
+    Endpoint {
+        name: host.name().to_owned(),
+        dialled: peer.iter().filter_map(|address| Some(address.literal()?.ip())).collect(),
+        sources: BTreeSet::new(),
+        peer_port,
+        for_clients: listeners.into_iter().filter(|it| it.port() != peer_port).collect(),
+        has_firewall: host.is_verified,
+    }
+}

@@ -1,0 +1,66 @@
+//! A process that need not be our child, as /proc shows it.
+
+use std::io;
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::time::{ClockId, clock_gettime};
+use nix::unistd::{Pid, SysconfVar, sysconf};
+use serde::{Deserialize, Serialize};
+
+/// The index of `starttime` among the fields after the name: see proc_pid_stat(5).
+const START_TIME: usize = 19;
+
+/// One particular process. Its start time tells it from a later process with the same id.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Process {
+    pub(crate) pid: i32,
+    /// When the process started, on the clock of [`uptime_ms`].
+    pub(crate) started_ms: u64,
+}
+
+impl Process {
+    /// Returns the process with this id, or `None` if it has ended, even if its parent has not
+    /// waited for it yet.
+    pub(crate) fn find(pid: i32) -> Option<Process> {
+        let fields = stat(pid).filter(|fields| fields[0] != "Z")?;
+        let ticks: u64 = fields.get(START_TIME)?.parse().ok()?;
+        let ticks_per_s = u64::try_from(sysconf(SysconfVar::CLK_TCK).ok()??).ok()?;
+        Some(Process { pid, started_ms: ticks * 1000 / ticks_per_s })
+    }
+
+    pub(crate) fn has_ended(self) -> bool {
+        Process::find(self.pid) != Some(self)
+    }
+
+    /// Returns whether a signal has stopped the process.
+    pub(crate) fn is_stopped(self) -> bool {
+        !self.has_ended() && stat(self.pid).is_some_and(|fields| fields[0] == "T")
+    }
+
+    /// Sends a signal, and returns false if the process has ended.
+    pub(crate) fn signal(self, signal: Signal) -> io::Result<bool> {
+        if self.has_ended() {
+            return Ok(false);
+        }
+        match kill(Pid::from_raw(self.pid), signal) {
+            Ok(()) => Ok(true),
+            Err(Errno::ESRCH) => Ok(false),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+}
+
+/// Returns the milliseconds since this machine started. Unlike an `Instant`, they also mean
+/// something to other processes, and unlike the wall clock, they never jump back.
+pub(crate) fn uptime_ms() -> u64 {
+    let now = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("every Linux has this clock");
+    u64::try_from(std::time::Duration::from(now).as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns the fields after the name in /proc/PID/stat, of which there is at least one. The name is
+/// the text between the first and the last parenthesis.
+fn stat(pid: i32) -> Option<Vec<String>> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    Some(stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned).collect())
+}

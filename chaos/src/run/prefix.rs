@@ -1,0 +1,82 @@
+//! The prefix below which a run keeps all its keys, so that it can share a cluster with others.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use clerk::{ClerkError, Range};
+
+use crate::cluster::health::Contact;
+use crate::exit::{Exit, Failure};
+
+/// The time limit of the requests that check and remove a prefix.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The keys of a run in a deployed cluster. They are removed when this is dropped, if not before.
+pub(super) struct Prefix {
+    contact: Contact,
+    name: String,
+    is_removed: bool,
+}
+
+/// Draws a new prefix below `parent`, and checks that it is empty and that chaos may use it. This
+/// changes no key.
+///
+/// # Errors
+///
+/// `Exit::Usage` if a right is missing, and `Exit::Late` if the cluster does not serve.
+pub(crate) fn check(contact: &Contact, parent: &str) -> Result<String, Failure> {
+    let name = format!("{parent}{:08x}/", fastrand::u32(..));
+    let cannot = |error: ClerkError| {
+        match error {
+        ClerkError::Denied { .. } | ClerkError::Refused { .. } => Exit::Usage.with_message(format!(
+            "chaos may not use the keys below {parent}: {error}. Give its user that right, or set \
+             `prefix` in the cluster file"
+        )),
+        _ => Exit::Late.with_message(format!("the cluster does not serve: {error}")),
+    }
+    };
+    let clerk = contact.clerk(TIMEOUT).map_err(cannot)?;
+    if clerk.scan(Range::prefix(&*name)).map_err(cannot)?.next().is_some() {
+        return Err(Exit::Inconclusive.with_message(format!("{name} is in use: try again")));
+    }
+    clerk.delete_prefix(&name).map_err(cannot)?;
+    Ok(name)
+}
+
+/// Returns the command that removes the keys of a run.
+pub(super) fn removal_command(name: &str) -> String {
+    format!("kvcli delete --prefix {name}")
+}
+
+impl Prefix {
+    /// Takes charge of a prefix that [`check`] has drawn.
+    pub(super) fn new(contact: Contact, name: String) -> Prefix {
+        Prefix { contact, name, is_removed: false }
+    }
+
+    /// Deletes all keys below the prefix. The clients must have stopped.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Late`, with the command that does it later.
+    pub(super) fn remove(&mut self) -> Result<(), Failure> {
+        self.is_removed = true;
+        let removed = self.contact.clerk(TIMEOUT).and_then(|clerk| clerk.delete_prefix(&self.name));
+        removed.map(drop).map_err(|error| {
+            Exit::Late.with_message(format!(
+                "the keys of this run are still there: {error}. Remove them with `{}`",
+                removal_command(&self.name)
+            ))
+        })
+    }
+}
+
+impl Drop for Prefix {
+    fn drop(&mut self) {
+        if !self.is_removed
+            && let Err(failure) = self.remove()
+        {
+            let _ = writeln!(std::io::stderr(), "chaos: {failure}"); // another error follows
+        }
+    }
+}
