@@ -55,6 +55,7 @@ class Plan(unittest.TestCase):
                 name=host, address=host, listen="", client_port=7117, peer_port=7217, settings={},
                 host_settings={}, certificate_hosts=[], package=package, variables=[],
                 renew_days=60, timeout_seconds=300,
+                login=dict(connection="ssh", host=host, port="", user="", key="", options=""),
             )
             self.certs["issued"][f"node-{host}"] = issued([host])
             self.found[host] = dict(
@@ -83,6 +84,17 @@ class Plan(unittest.TestCase):
             self.found[host].update(
                 has_data=False, identity=None, is_running=False, is_serving=False, members=[],
             )
+
+    def test_the_file_for_chaos_reaches_each_host_as_ansible_does(self):
+        self.wanted["db2"]["login"].update(port=2222, user="root", key="/k", options="-J 'a b'")
+        self.wanted["db3"]["login"].update(connection="local")
+        lines = self.make_plan()["chaos_file"].splitlines()
+        self.assertIn('client = "db1:7117"', lines)
+        self.assertEqual([line for line in lines if line.startswith("run = ")], [
+            'run = ["ssh", "--", "db1", "sudo"]',
+            'run = ["ssh", "-J", "a b", "-p", "2222", "-l", "root", "-i", "/k", "--", "db2"]',
+            'run = ["sudo"]',
+        ])
 
     def test_a_cluster_that_matches_its_inventory_needs_no_change(self):
         for may_found in (False, True):

@@ -12,7 +12,9 @@ import difflib
 import hashlib
 import ipaddress
 import json
+import os
 import re
+import shlex
 import time
 
 from ansible.plugins.action import ActionBase
@@ -142,6 +144,7 @@ def make_plan(wanted, found, certs, may_found, now_seconds):
         certs_dir=certs["path"],
         certs_commands=commands,
         client_settings=client_settings(wanted, certs),
+        chaos_file=chaos_file(wanted),
     )
     changes = describe_changes(plan)
     return dict(plan, has_changes=bool(changes), summary=changes or ["Nothing needs to change."])
@@ -432,6 +435,33 @@ def client_settings(wanted, certs):
     endpoints = [address(want, "client_port") for want in wanted.values()]
     tls = json.dumps(certs["path"] + "/client-admin.pem", ensure_ascii=False)
     return f"# Written by Ansible.\nendpoints = {json.dumps(endpoints)}\ntls = {tls}\n"
+
+
+def chaos_file(wanted):
+    """Returns the content of the file with which chaos tests the cluster."""
+    lines = [
+        "# Written by Ansible, so edit a copy. See docs/testing/deployed.md.",
+        'tls = "client-admin.pem"',
+    ]
+    for want in wanted.values():
+        entry = dict(name=want["name"], client=address(want, "client_port"))
+        entry["run"] = root_command(want["login"])
+        lines += ["", "[[node]]"]
+        lines += [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in entry.items()]
+    return "\n".join(lines) + "\n"
+
+
+def root_command(login):
+    """Returns the words that run another command as root on a host, by the way that Ansible takes."""
+    if login["connection"] == "local":
+        return ["sudo"]
+    words = ["ssh"] + shlex.split(login["options"])
+    key = login["key"] and os.path.abspath(os.path.expanduser(login["key"]))
+    for option, value in [("-p", login["port"]), ("-l", login["user"]), ("-i", key)]:
+        if value:
+            words += [option, str(value)]
+    words += ["--", login["host"]]
+    return words if login["user"] == "root" else words + ["sudo"]
 
 
 def describe_changes(plan):

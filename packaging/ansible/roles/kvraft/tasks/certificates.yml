@@ -21,6 +21,12 @@
         dest: "{{ _kvraft_plan.certs_dir }}/kvcli.toml"
         mode: "0644"
 
+    - name: Describe the cluster for chaos
+      ansible.builtin.copy:
+        content: "{{ _kvraft_plan.chaos_file }}"
+        dest: "{{ _kvraft_plan.certs_dir }}/chaos.toml"
+        mode: "0644"
+
     - name: Record that the cluster exists
       ansible.builtin.import_tasks: record.yml
       when: _kvraft_plan.has_data

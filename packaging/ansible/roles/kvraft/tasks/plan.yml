@@ -21,6 +21,13 @@
       package: "{{ kvraft_package | kvraft_read_package(inventory_dir) }}"
       renew_days: "{{ kvraft_renew_days }}"
       timeout_seconds: "{{ kvraft_timeout_seconds }}"
+      login:
+        connection: "{{ ansible_connection | default('ssh') }}"
+        host: "{{ ansible_host | default(inventory_hostname) }}"
+        port: "{{ ansible_port | default('', true) }}"
+        user: "{{ ansible_user | default('', true) }}"
+        key: "{{ ansible_ssh_private_key_file | default(ansible_private_key_file | default(''), true) }}"
+        options: "{{ ansible_ssh_common_args | default('', true) }}"
       variables: "{{ query('ansible.builtin.varnames', '^kvraft_') }}"
 
 - name: Check the inventory
