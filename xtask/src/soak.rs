@@ -32,7 +32,7 @@ const JOBS: [&str; 12] = [
 ];
 /// The names of the load tests of the program `soak`, which puts real nodes under load on a real
 /// disk.
-const LOADS: [&str; 13] = [
+const LOADS: [&str; 14] = [
     "small",
     "large",
     "dumps",
@@ -46,6 +46,7 @@ const LOADS: [&str; 13] = [
     "three-nodes",
     "mixed",
     "arm64",
+    "deployed",
 ];
 /// The script that lets a command start programs for arm64.
 const WITH_ARM64: &str = "tests/examples/soak/with-arm64.sh";
@@ -107,7 +108,7 @@ fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
 fn obstacle(part: &str) -> Option<String> {
     match name_of(part) {
         "upgrade" | "mixed" => release::obstacle(&root()),
-        "ansible" => ansible_obstacle(),
+        "ansible" | "deployed" => ansible_obstacle(),
         "ansible-upgrade" => ansible_obstacle().or_else(|| release::obstacle(&root())),
         "http" => host::unmet_need("nginx").map(|need| format!("needs {need}")),
         "openapi" if !schemathesis().exists() => {

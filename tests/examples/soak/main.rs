@@ -4,6 +4,7 @@
 mod ansible; // the playbook over SSH, also from the last release
 mod bench; // `kvcli bench` as the load
 mod bursts; // 17,000 connections at once
+mod deployed; // `chaos run` over SSH
 mod dumping; // dumps of 100,000 keys beside a writer and a bench
 mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, or large ones
@@ -50,6 +51,7 @@ enum Part {
     Mixed,
     Ansible,
     AnsibleUpgrade,
+    Deployed,
     Arm64,
 }
 
@@ -89,6 +91,7 @@ fn main() -> ExitCode {
         Part::Mixed => upgrade::mixed::run(&release.expect("clap requires it"), seconds(600)),
         Part::Ansible => ansible::life(),
         Part::AnsibleUpgrade => ansible::upgrade(&release.expect("clap requires it")),
+        Part::Deployed => deployed::run(seconds(600), tests::host::seed()),
         Part::Arm64 => upgrade::arm64::run(&arm64.expect("clap requires it"), seconds(120)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
