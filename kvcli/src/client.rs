@@ -13,6 +13,7 @@ use interrupts::Interrupts;
 
 use crate::command_line::settings::{Settings, clerk, resume_command};
 use crate::command_line::sources::Origin;
+use crate::demo::Advice;
 use crate::failure::Failure;
 use crate::output::escape::escape;
 
@@ -190,7 +191,10 @@ pub(crate) fn unreachable(settings: &Settings, overview: &Overview) -> Failure {
         }
         None => ClerkError::NotDone { endpoints },
     };
-    Failure::Clerk { hint: hint(&error, settings), error, finish: None }
+    let in_demo = Advice::fetch(overview).into_iter().map(|fault| fault.next);
+    let hint =
+        in_demo.reduce(|all, next| format!("{all}\n{next}")).or_else(|| hint(&error, settings));
+    Failure::Clerk { hint, error, finish: None }
 }
 
 #[cfg(test)]

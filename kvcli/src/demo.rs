@@ -3,7 +3,7 @@
 //!
 //! Its steps, in order:
 //!
-//! 1. `context` starts three `kvnode` processes in a `demo_dir`;
+//! 1. `context` starts three `kvnode` processes in a `demo_dir`, each behind a `relay`;
 //! 2. `tour` runs the first commands that a user would try;
 //! 3. `failover` kills the leader while clients append, and checks the result;
 //! 4. on a terminal, the user gets a shell, with `Controls` for the nodes.
@@ -14,10 +14,13 @@
 mod context; // the nodes, the terminal and the signals
 mod demo_dir; // the directory of the demo
 mod failover; // kills the leader under load
+mod faults; // what the user has done to the nodes
 mod gateway; // a gateway for etcd's clients
-mod page; // the address of the status page
+mod page; // the HTTP server for the status page
+mod relay; // carries or drops the traffic between nodes
 mod shell; // commands for the nodes
 mod tour; // the first commands
+mod view; // the faults and the logs of the nodes
 
 use std::io::{IsTerminal as _, Write as _};
 
@@ -25,8 +28,10 @@ use anyhow::Context as _;
 
 use self::context::{CheckFailed, DemoContext, StdoutFailed, say};
 use self::demo_dir::{DemoDir, NotEmpty};
+pub(crate) use self::faults::Advice;
 use self::gateway::Gateway;
 pub(crate) use self::shell::Controls;
+use self::view::View;
 use crate::client::interrupts::{Interrupted, Interrupts};
 use crate::command_line::{DemoArgs, Mode};
 use crate::{exit, output};
@@ -107,15 +112,14 @@ fn run_steps(
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         let variables = variables(&demo.cluster.endpoints());
         let kvcli = demo.kvcli_as_typed();
-        let nodes = demo.cluster.nodes.iter().filter_map(|node| node.http_addr.clone());
-        let page = page::serve(nodes.collect()).context("cannot serve the status page")?;
+        let page = page::serve(&View::of(demo)).context("cannot serve the status page")?;
         say(&format!("\nIn a browser, the cluster as it changes:\n  http://{page}/"))?;
         say(&format!(
-            "\nIn a second terminal:\n  export {variables}\n  {kvcli} get \
-             greeting\n"
+            "\nIn a second terminal:\n  export {variables} {}={page}\n  {kvcli} get greeting\n",
+            faults::VARIABLE
         ))?;
-        say(r"Here: \kill leader, \status, any kvcli command, help; Ctrl-D ends it.")?;
-        shell(&mut Controls { demo })?;
+        say(r"Here: \kill leader, \partition leader, \help, any kvcli command; Ctrl-D ends it.")?;
+        shell(&mut Controls::new(demo, page))?;
     }
     Ok(())
 }
@@ -130,6 +134,8 @@ fn variables(endpoints: &str) -> String {
 fn stop(mut demo: DemoContext, dir: DemoDir) -> anyhow::Result<()> {
     let stopped = demo.cluster.stop();
     if dir.is_kept() {
+        // The relays end with the demo, so each node must then listen where its relay did.
+        demo.cluster.nodes.iter_mut().for_each(|node| node.run_args.clear());
         let commands: String = (0..NODES).map(|at| format!("\n  {}", demo.run_line(at))).collect();
         let dir = dir.path().display();
         let variables = variables(&demo.cluster.endpoints());

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
-use tests::{programs, unique};
+use tests::browser::Browser;
+use tests::{host, programs, unique};
 
 /// The timeout of every wait in these tests. Waits usually take a small fraction of it.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -364,6 +365,39 @@ impl TerminalSession {
         self.keyboard.write_all(keys.as_bytes()).unwrap();
     }
 
+    /// Starts a demo, and waits for its prompt. Also returns the address of its HTTP server.
+    fn at_prompt(dirs: &DemoDirs) -> (TerminalSession, String) {
+        let mut session = TerminalSession::start(dirs);
+        session.wait_for("http://");
+        let page = session.wait_for("/").replace('/', "");
+        session.wait_for("kvcli> ");
+        (session, page)
+    }
+
+    /// Types a command, and returns the output up to the next prompt.
+    fn ask(&mut self, command: &str) -> String {
+        self.send_keys(&format!("{command}\n"));
+        self.wait_for("\n"); // the echo
+        self.wait_for("kvcli> ")
+    }
+
+    /// Types a command that ends with `leader`, and returns the name that follows `report`.
+    fn hit_leader(&mut self, verb: &str, report: &str) -> String {
+        // A busy machine can cause an election at any time.
+        tests::wait_for("there is a leader", WAIT_MAX, || {
+            let said = self.ask(&format!("{verb} leader"));
+            let name = said.split_once(report).map(|(_, rest)| rest[..2].to_owned());
+            name.ok_or(said)
+        })
+    }
+
+    /// Ends the demo with Ctrl-D.
+    fn end(mut self) {
+        self.send_keys("\x04");
+        self.wait_for("stopped; nothing left\n");
+        assert_eq!(self.child.wait().unwrap().code(), Some(0));
+    }
+
     /// Waits for this text, and returns all output up to its end.
     fn wait_for(&mut self, what: &str) -> String {
         loop {
@@ -441,10 +475,81 @@ fn the_demo_shell_runs_commands_and_kills_restarts_and_pauses_nodes() {
     session.wait_for("\\kill NAME");
     session.wait_for("kvcli> "); // before it reads keys, Ctrl-D would go to the terminal
 
-    session.send_keys("\x04");
-    session.wait_for("stopped; nothing left\n");
-    assert_eq!(session.child.wait().unwrap().code(), Some(0));
+    session.end();
     dirs.assert_nothing_left();
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
+
+#[test]
+fn a_leader_that_is_cut_off_is_replaced_and_gets_no_entries_until_it_is_healed() {
+    let dirs = DemoDirs::new();
+    let (mut session, _) = TerminalSession::at_prompt(&dirs);
+    let old = session.hit_leader(r"\partition", "cut off ");
+    assert_has(&session.ask("put color green"), "OK");
+
+    // It still runs and answers clients, and finds out for itself that it is alone.
+    tests::wait_for("the old leader stands for election", WAIT_MAX, || {
+        let table = session.ask(r"\status");
+        let is_alone = |row: &str| row.starts_with(&old) && row.ends_with("pre-candidate, cut off");
+        table.lines().any(is_alone).then_some(()).ok_or(table)
+    });
+    assert_eq!(session.ask(r"\log").matches("put color").count(), 2);
+    let findings = session.ask("doctor");
+    assert_has(&findings, &format!(": {old} cannot reach")); // the cut holds in both directions
+    assert_has(&findings, &format!("shell: \\heal {old}\n"));
+
+    assert_has(&session.ask(r"\heal"), &format!("reconnected {old}: it has caught up"));
+    assert_eq!(session.ask(r"\log").matches("put color").count(), 3);
+    assert!(!session.ask(r"\status").contains("cut off"));
+    session.end();
+}
+
+#[test]
+fn undoing_a_fault_of_the_leader_means_the_old_leader_and_doctor_names_that_command() {
+    let dirs = DemoDirs::new();
+    let (mut session, _) = TerminalSession::at_prompt(&dirs);
+    for (verb, done, cure, cured) in [
+        (r"\pause", "paused ", r"\resume", "resumed"),
+        (r"\kill", "killed ", r"\restart", "restarted"),
+    ] {
+        let old = session.hit_leader(verb, done);
+        let advice = session.ask("doctor");
+        assert_has(&advice, &format!("shell: {cure} {old}\n"));
+        assert!(!advice.contains("kvnode run --data-dir"), "{advice}");
+        assert_has(
+            &session.ask(&format!("{cure} leader")),
+            &format!("{cured} {old}: it has caught"),
+        );
+    }
+    assert_has(&session.ask(r"\kill all"), "killed n1, n2, n3: without a majority");
+    assert_has(&session.ask("doctor"), r"shell: \restart n3");
+    assert_has(&session.ask(r"\restart all"), "restarted n1, n2, n3: they have caught up");
+    assert_has(&session.ask("get greeting"), "hello, world");
+    assert_has(&session.ask(r"\help"), r"\partition NAME");
+    session.end();
+}
+
+#[test]
+fn the_status_page_of_the_demo_shows_the_logs_and_advises_the_commands_of_its_shell() {
+    const NAME: &str =
+        "the_status_page_of_the_demo_shows_the_logs_and_advises_the_commands_of_its_shell";
+    if host::lacks("browser", NAME) {
+        return;
+    }
+    let dirs = DemoDirs::new();
+    let (mut session, page) = TerminalSession::at_prompt(&dirs);
+    let mut browser = Browser::open(&format!("http://{page}/"), dirs.state.path());
+    session.ask("put color green");
+    browser.shows(&["put color"]);
+    session.ask(r"\pause n2");
+    session.ask(r"\kill n3");
+    let text = browser.shows(&["n2 is paused", r"\resume n2", "n3 is down", r"\restart n3"]);
+    assert!(!text.contains("kvnode run"), "{text}");
+    session.end();
 }
 
 #[test]

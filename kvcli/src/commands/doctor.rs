@@ -16,6 +16,7 @@ use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
+use crate::demo::Advice;
 use crate::failure::{Failure, request_failure};
 use crate::output::escape::escape;
 use crate::output::{document, election_timeouts, members_that_avoid_leading, say, size};
@@ -59,8 +60,10 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let first = read_health(&mut clerk)?;
     let clocks = clocks(&mut clerk, &first)?;
     let overview = read_health(&mut clerk)?; // the effects of an election are over by now
+    let in_demo = Advice::fetch(&overview);
     let findings: Vec<Finding> = problems(&overview, settings.tls.is_used())
         .into_iter()
+        .map(|finding| for_demo(&in_demo, finding))
         .chain(clocks)
         .chain(warnings(&overview))
         .chain(clerk.expiry_warning().map(own_certificate_expires))
@@ -89,7 +92,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
                 .collect::<Vec<_>>()
                 .join(": ");
             writeln!(out, "{text}")?;
-            next.iter().try_for_each(|step| writeln!(out, "  {}", escape(step.as_bytes())))
+            next.iter().try_for_each(|step| writeln!(out, "  {}", printable(step)))
         }),
     })?;
     if findings.is_empty() {
@@ -97,6 +100,12 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     } else {
         Err(Failure::NotHealthy(format!("{} findings", findings.len())))
     }
+}
+
+/// Escapes the control characters of a step. Backslashes stay as they are, because the commands of
+/// the demo begin with one.
+fn printable(step: &str) -> String {
+    Vec::from_iter(step.split('\\').map(|part| escape(part.as_bytes()))).join("\\")
 }
 
 /// Returns the finding for a warning about this client's own certificate.
@@ -112,6 +121,18 @@ fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
         for step in &mut finding.next {
             *step = service.advice(step);
         }
+    }
+    finding
+}
+
+/// Replaces the advice for a problem of the demo's cluster with the commands that end its faults:
+/// those of the member if it has any, and otherwise those of the others, which have caused it.
+fn for_demo(faults: &[Advice], mut finding: Finding) -> Finding {
+    let is_own = |fault: &&Advice| Some(&fault.name) == finding.member.as_ref();
+    let own = Vec::from_iter(faults.iter().filter(is_own));
+    let causes = if own.is_empty() { Vec::from_iter(faults) } else { own };
+    if !causes.is_empty() {
+        finding.next = causes.iter().map(|fault| fault.next.clone()).collect();
     }
     finding
 }

@@ -2,17 +2,21 @@
 //! signals.
 
 use std::io::{self, Write as _};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clerk::Options;
-use clerk::internal::Driver;
+use clerk::internal::{Driver, role_name};
 use cli::words;
 use launcher::{Cluster, ProcessState};
 use wire::{NodeStatus, RoleName};
 
+use super::faults::{Fault, Faults};
+use super::relay::{PortTaken, Relay};
 use super::{NODES, RUN_ARGS};
 use crate::client::interrupts::{Interrupted, Interrupts};
 
@@ -39,6 +43,9 @@ pub(super) struct StdoutFailed(pub(super) io::Error);
 /// The running cluster of the demo, with the means to query it and to wait for it.
 pub(super) struct DemoContext {
     pub(super) cluster: Cluster,
+    pub(super) faults: Faults,
+    /// The relays through which the nodes reach each other.
+    relays: Vec<Arc<Relay>>,
     pub(super) interrupts: &'static Interrupts,
     /// The path of this program.
     pub(super) kvcli: PathBuf,
@@ -47,17 +54,37 @@ pub(super) struct DemoContext {
     clerk: Driver,
 }
 
-fn start_cluster(kvnode: &Path, dir: &Path) -> anyhow::Result<Cluster> {
+/// Starts the nodes, each behind a relay.
+fn start_cluster(
+    kvnode: &Path,
+    dir: &Path,
+    faults: &Faults,
+) -> anyhow::Result<(Cluster, Vec<Arc<Relay>>)> {
     let mut cluster = Cluster::on_free_ports(kvnode, dir, NODES)?;
     cluster.run_args = RUN_ARGS.map(String::from).into();
+    let private = launcher::free_addresses(Ipv4Addr::LOCALHOST.into(), NODES)?;
+    let mut relays = Vec::new();
+    for (node, private) in cluster.nodes.iter_mut().zip(private) {
+        node.run_args = vec![
+            format!("--listen-peer={private}"),
+            format!("--advertise-peer={}", node.peer_addr),
+        ];
+        relays.push(Relay::start(&node.name, node.peer_addr.parse()?, private, faults.clone()));
+    }
     cluster.init_all()?;
     cluster.start_all()?;
-    Ok(cluster)
+    Ok((cluster, relays))
 }
 
-fn status_clerk(cluster: &Cluster) -> anyhow::Result<Driver> {
-    let options = Options::default().with_timeout(ANSWER_WAIT_MAX);
-    Ok(Driver::new(cluster.nodes.iter().map(|node| &node.client_addr), options)?)
+fn is_port_clash(error: &anyhow::Error) -> bool {
+    error.is::<PortTaken>() || error.downcast_ref().is_some_and(launcher::Error::is_port_clash)
+}
+
+/// Returns a client that asks nodes for their status, and does not wait long for an answer.
+pub(super) fn status_clerk<'a>(
+    addresses: impl Iterator<Item = &'a String>,
+) -> anyhow::Result<Driver> {
+    Ok(Driver::new(addresses, Options::default().with_timeout(ANSWER_WAIT_MAX))?)
 }
 
 impl DemoContext {
@@ -68,9 +95,10 @@ impl DemoContext {
         interrupts: &'static Interrupts,
         kvcli: PathBuf,
     ) -> anyhow::Result<DemoContext> {
-        let cluster = start_cluster(kvnode, dir)?;
-        let clerk = status_clerk(&cluster)?;
-        Ok(DemoContext { cluster, interrupts, kvcli, dir: dir.into(), clerk })
+        let faults = Faults::default();
+        let (cluster, relays) = start_cluster(kvnode, dir, &faults)?;
+        let clerk = status_clerk(cluster.nodes.iter().map(|node| &node.client_addr))?;
+        Ok(DemoContext { cluster, faults, relays, interrupts, kvcli, dir: dir.into(), clerk })
     }
 
     /// Returns the command that starts a node, quoted for a shell.
@@ -84,14 +112,14 @@ impl DemoContext {
     pub(super) fn open(&mut self) -> anyhow::Result<()> {
         for _ in 1..STARTS_MAX {
             match self.wait_ready() {
-                Err(error) if error.downcast_ref().is_some_and(launcher::Error::is_port_clash) => {
+                Err(error) if is_port_clash(&error) => {
                     self.cluster.kill_all()?;
                     for dir in self.cluster.nodes.iter().map(|node| &node.data_dir) {
                         std::fs::remove_dir_all(dir)
                             .with_context(|| format!("cannot remove {}", dir.display()))?;
                     }
-                    self.cluster = start_cluster(&self.cluster.nodes[0].kvnode, &self.dir)?;
-                    self.clerk = status_clerk(&self.cluster)?;
+                    let kvnode = self.cluster.nodes[0].kvnode.clone();
+                    *self = Self::start(&kvnode, &self.dir, self.interrupts, self.kvcli.clone())?;
                 }
                 other => return other,
             }
@@ -103,6 +131,7 @@ impl DemoContext {
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             self.cluster.check_running()?;
+            self.relays.iter().try_for_each(|relay| relay.check_port())?;
             let statuses = self.statuses();
             let all: Vec<&NodeStatus> = statuses.iter().flatten().collect();
             let leader = statuses.iter().position(|status| {
@@ -126,22 +155,35 @@ impl DemoContext {
     }
 
     /// Returns the index of the leader. If two nodes report that they lead, the one with the higher
-    /// term.
+    /// term. A node that is cut off does not count, although it may not have stepped down yet.
     pub(super) fn leader(&mut self) -> Option<usize> {
         let statuses = self.statuses();
         let leaders =
             statuses.iter().enumerate().filter_map(|(at, status)| Some((at, status.as_ref()?)));
         let newest = leaders
-            .filter(|(_, status)| status.role == RoleName::Leader)
+            .filter(|(at, status)| status.role == RoleName::Leader && self.is_sound(*at))
             .max_by_key(|(_, status)| status.term);
         newest.map(|(at, _)| at)
     }
 
-    /// Returns whether enough nodes run to elect a leader.
+    /// Returns whether a node has this fault now.
+    pub(super) fn has(&self, at: usize, fault: Fault) -> bool {
+        let node = &self.cluster.nodes[at];
+        match fault {
+            Fault::Down => node.state() == ProcessState::Down,
+            Fault::Paused => node.state() == ProcessState::Paused,
+            Fault::CutOff => self.faults.has(&node.name, fault),
+        }
+    }
+
+    /// Returns whether a node runs and is not cut off.
+    pub(super) fn is_sound(&self, at: usize) -> bool {
+        Fault::ALL.into_iter().all(|fault| !self.has(at, fault))
+    }
+
+    /// Returns whether enough nodes run and reach each other to elect a leader.
     pub(super) fn has_quorum(&self) -> bool {
-        let running =
-            self.cluster.nodes.iter().filter(|node| node.state() == ProcessState::Running).count();
-        2 * running > self.cluster.nodes.len()
+        2 * (0..NODES).filter(|at| self.is_sound(*at)).count() > NODES
     }
 
     /// Waits until a running node leads.
@@ -185,7 +227,7 @@ impl DemoContext {
             if Instant::now() >= deadline {
                 let name = &self.cluster.nodes[at].name;
                 anyhow::bail!(CheckFailed(format!(
-                    "{name} has not caught up within {} s of its restart",
+                    "{name} has not caught up within {} s",
                     WAIT_MAX.as_secs()
                 )));
             }
@@ -199,12 +241,9 @@ impl DemoContext {
         let mut rows = vec![["node", "client address", "pid", "role"].map(str::to_owned)];
         for (node, status) in self.cluster.nodes.iter().zip(&statuses) {
             let pid = node.pid().map_or("-".to_owned(), |pid| pid.to_string());
-            rows.push([
-                node.name.clone(),
-                node.client_addr.clone(),
-                pid,
-                role(node.state(), status.as_ref()).to_owned(),
-            ]);
+            let cut = if self.faults.has(&node.name, Fault::CutOff) { ", cut off" } else { "" };
+            let role = format!("{}{cut}", role(node.state(), status.as_ref()));
+            rows.push([node.name.clone(), node.client_addr.clone(), pid, role]);
         }
         cli::table(&rows)
     }
@@ -289,10 +328,7 @@ fn role(state: ProcessState, status: Option<&NodeStatus>) -> &'static str {
         (ProcessState::Down, _) => "down",
         (ProcessState::Paused, _) => "paused",
         (ProcessState::Running, None) => "no answer",
-        (ProcessState::Running, Some(RoleName::Leader)) => "leader",
-        (ProcessState::Running, Some(RoleName::Follower)) => "follower",
-        (ProcessState::Running, Some(RoleName::PreCandidate | RoleName::Candidate)) => "candidate",
-        (ProcessState::Running, Some(RoleName::Learner)) => "learner",
+        (ProcessState::Running, Some(role)) => role_name(role),
     }
 }
 

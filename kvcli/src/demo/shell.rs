@@ -2,59 +2,82 @@
 //! `kvcli shell`.
 
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::time::Instant;
 
-use launcher::{ProcessState, spawn};
+use anyhow::{Context as _, bail};
+use launcher::spawn;
 
+use super::NODES;
 use super::context::{DemoContext, StdoutFailed, say, show};
+use super::faults::{self, Fault};
+use super::view::View;
 use crate::client::interrupts::Interrupted;
 use crate::exit::SIGNAL_BASE;
 
-/// The handle through which the demo's shell kills, restarts and pauses nodes.
+/// The handle through which the demo's shell breaks and repairs nodes.
 pub(crate) struct Controls<'a> {
-    pub(super) demo: &'a mut DemoContext,
+    demo: &'a mut DemoContext,
+    /// The address of the demo's HTTP server.
+    page: SocketAddr,
+    /// The nodes that led when they got a fault which they still have, the latest last.
+    former_leaders: Vec<(usize, Fault)>,
 }
 
 /// A parsed backslash command, such as `\kill n1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Control {
     Status,
-    Node(Verb, String),
+    Log,
+    Help,
+    Nodes(Verb, String),
     Wrong(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verb {
-    Kill,
-    Restart,
-    Pause,
-    Resume,
+    Begin(Fault),
+    End(Fault),
 }
 
-impl Controls<'_> {
+/// The commands that take the name of a node, each with the word that reports it.
+const VERBS: [(&str, Verb, &str); 6] = [
+    (r"\kill", Verb::Begin(Fault::Down), "killed"),
+    (r"\restart", Verb::End(Fault::Down), "restarted"),
+    (r"\pause", Verb::Begin(Fault::Paused), "paused"),
+    (r"\resume", Verb::End(Fault::Paused), "resumed"),
+    (r"\partition", Verb::Begin(Fault::CutOff), "cut off"),
+    (r"\heal", Verb::End(Fault::CutOff), "reconnected"),
+];
+
+impl<'a> Controls<'a> {
     pub(crate) const HELP: &'static str = r"
   \status          the nodes: address, pid, role
-  \kill NAME       SIGKILL to a node; NAME may be `leader`
+  \log             the last entries of their logs, side by side
+  \kill NAME       SIGKILL to a node; NAME may be `leader` or `all`
   \restart NAME    start it again, on the same data
   \pause NAME      SIGSTOP: it keeps its connections, but does not answer
-  \resume NAME     SIGCONT";
+  \resume NAME     SIGCONT
+  \partition NAME  cut it off from the other nodes, but not from clients
+  \heal [NAME]     connect it again
+  \help            these lines; `help` also lists the commands of kvcli";
+
+    pub(super) fn new(demo: &'a mut DemoContext, page: SocketAddr) -> Controls<'a> {
+        Controls { demo, page, former_leaders: Vec::new() }
+    }
 
     /// Returns the names of the backslash commands, for tab completion.
     pub(crate) fn commands(&self) -> Vec<String> {
-        [r"\status", r"\kill", r"\restart", r"\pause", r"\resume"].map(str::to_owned).into()
+        let verbs = VERBS.map(|(command, ..)| command);
+        [r"\status", r"\log", r"\help"].into_iter().chain(verbs).map(str::to_owned).collect()
     }
 
-    /// Returns the names of the nodes and the word `leader`, for tab completion.
+    /// Returns the names of the nodes and the words `leader` and `all`, for tab completion.
     pub(crate) fn nodes(&self) -> Vec<String> {
-        self.demo
-            .cluster
-            .nodes
-            .iter()
-            .map(|node| node.name.clone())
-            .chain(["leader".to_owned()])
-            .collect()
+        let names = self.demo.cluster.nodes.iter().map(|node| node.name.as_str());
+        names.chain(["leader", "all"]).map(str::to_owned).collect()
     }
 
     /// Returns the client addresses of the nodes.
@@ -69,14 +92,9 @@ impl Controls<'_> {
 
     /// Runs a command that begins with `\`. An error ends the demo.
     pub(crate) fn run(&mut self, line: &str) -> anyhow::Result<()> {
-        let done = match parse(line) {
-            Control::Status => {
-                let table = self.demo.table();
-                show(table.as_bytes()).map_err(Into::into)
-            }
-            Control::Node(verb, name) => act(self.demo, verb, &name),
-            Control::Wrong(why) => say(&why).map_err(Into::into),
-        };
+        // A node may have been killed from another terminal.
+        self.report_error(Ok(()))?;
+        let done = self.perform(parse(line));
         self.report_error(done)
     }
 
@@ -84,7 +102,7 @@ impl Controls<'_> {
     pub(crate) fn kvcli(&mut self, words: &[OsString]) -> anyhow::Result<u8> {
         let mut code = 0;
         let mut command = self.demo.kvcli_command();
-        command.args(words);
+        command.args(words).env(faults::VARIABLE, self.page.to_string());
         let done = spawn(command).map_err(Into::into).and_then(|mut child| {
             let status = self.demo.wait_foreground(&mut child)?;
             let number = status
@@ -107,97 +125,161 @@ impl Controls<'_> {
             Ok(()) => Ok(()),
         }
     }
+
+    fn perform(&mut self, control: Control) -> anyhow::Result<()> {
+        match control {
+            Control::Status => show(self.demo.table().as_bytes())?,
+            Control::Log => show(cli::table(&View::of(self.demo).logs()?).as_bytes())?,
+            Control::Help => say(Controls::HELP.trim_start_matches('\n'))?,
+            Control::Nodes(verb, name) => self.act(verb, &name)?,
+            Control::Wrong(why) => say(&why)?,
+        }
+        Ok(())
+    }
+
+    /// Begins or ends a fault of the nodes that `name` stands for, and reports what follows.
+    fn act(&mut self, verb: Verb, name: &str) -> anyhow::Result<()> {
+        let leader = self.demo.leader();
+        let nodes = self.find(verb, name, leader)?;
+        let started = Instant::now();
+        for &at in &nodes {
+            apply(self.demo, verb, at)?;
+            if let Verb::Begin(fault) = verb
+                && leader == Some(at)
+            {
+                self.former_leaders.push((at, fault));
+            }
+        }
+        self.former_leaders.retain(|(at, fault)| self.demo.has(*at, *fault));
+        let outcome = match verb {
+            Verb::Begin(_) => await_successor(self.demo, leader, started)?,
+            Verb::End(_) => await_return(self.demo, &nodes, started)?,
+        };
+        let (.., done) = VERBS.iter().find(|(_, it, _)| *it == verb).expect("all are listed");
+        let names = Vec::from_iter(nodes.iter().map(|at| &*self.demo.cluster.nodes[*at].name));
+        let outcome = outcome.map(|outcome| format!(": {outcome}")).unwrap_or_default();
+        Ok(say(&format!("{done} {}{outcome}", names.join(", ")))?)
+    }
+
+    /// Returns the nodes that `name` stands for, and to which the verb applies. Fails with the
+    /// reason if there are none.
+    fn find(&self, verb: Verb, name: &str, leader: Option<usize>) -> anyhow::Result<Vec<usize>> {
+        // After `\pause leader`, `\resume leader` means the same node, and not its successor.
+        let former = self.former_leaders.iter().rfind(|(_, fault)| verb == Verb::End(*fault));
+        let mut nodes = match name {
+            "all" => Vec::from_iter(0..NODES),
+            "leader" => {
+                let leader = former.map(|(at, _)| *at).or(leader);
+                vec![leader.context(r"there is no leader now; \status lists the nodes")?]
+            }
+            name => vec![self.demo.cluster.find(name)?],
+        };
+        let reasons = Vec::from_iter(nodes.iter().filter_map(|at| obstacle(self.demo, verb, *at)));
+        nodes.retain(|at| obstacle(self.demo, verb, *at).is_none());
+        if nodes.is_empty() {
+            bail!(reasons.join("; "));
+        }
+        Ok(nodes)
+    }
 }
 
 fn parse(line: &str) -> Control {
     let line = line.trim();
     let words: Vec<&str> = line.split_whitespace().collect();
-    let verb = match words[..] {
-        [r"\status"] => return Control::Status,
-        [r"\kill", ..] => Verb::Kill,
-        [r"\restart", ..] => Verb::Restart,
-        [r"\pause", ..] => Verb::Pause,
-        [r"\resume", ..] => Verb::Resume,
-        _ => return Control::Wrong(format!("{line}: not a command here; help lists them")),
-    };
-    match words[1..] {
-        [name] => Control::Node(verb, name.to_owned()),
-        _ => Control::Wrong(format!("{} needs the name of one node", words[0])),
+    let verb = VERBS.iter().find(|(command, ..)| Some(command) == words.first());
+    match (verb, &words[..]) {
+        (_, [r"\status"]) => Control::Status,
+        (_, [r"\log"]) => Control::Log,
+        (_, [r"\help" | r"\?"]) => Control::Help,
+        (_, [command @ (r"\status" | r"\log" | r"\help"), ..]) => {
+            Control::Wrong(format!("{command} takes no argument"))
+        }
+        (Some((_, verb, _)), [r"\heal"]) => Control::Nodes(*verb, "all".to_owned()),
+        (Some((_, verb, _)), [_, name]) => Control::Nodes(*verb, (*name).to_owned()),
+        (Some((command, ..)), _) => {
+            Control::Wrong(format!("{command} needs the name of one node, `leader` or `all`"))
+        }
+        (None, _) => Control::Wrong(format!(r"{line}: not a command here; \help lists them")),
     }
 }
 
-fn act(demo: &mut DemoContext, verb: Verb, name: &str) -> anyhow::Result<()> {
-    let leader = demo.leader();
-    let at = match name {
-        "leader" => leader.ok_or_else(|| anyhow::anyhow!("there is no leader now"))?,
-        name => demo.cluster.find(name)?,
-    };
-    let name = demo.cluster.nodes[at].name.clone();
-    let state = demo.cluster.nodes[at].state();
-    let started = Instant::now();
-    match (verb, state) {
-        (Verb::Kill | Verb::Pause | Verb::Resume, ProcessState::Down) => {
-            Ok(say(&format!("{name} is down: \\restart {name}"))?)
+/// Returns why a verb does not apply to a node, if it does not.
+fn obstacle(demo: &DemoContext, verb: Verb, at: usize) -> Option<String> {
+    let name = &demo.cluster.nodes[at].name;
+    match verb {
+        Verb::End(Fault::Down) => None, // a node that runs is killed first
+        Verb::Begin(Fault::Down | Fault::Paused) | Verb::End(Fault::Paused)
+            if demo.has(at, Fault::Down) =>
+        {
+            Some(describe(name, Fault::Down))
         }
-        (Verb::Pause, ProcessState::Paused) => Ok(say(&format!("{name} is paused already"))?),
-        (Verb::Resume, ProcessState::Running) => Ok(say(&format!("{name} is not paused"))?),
-        (Verb::Kill, _) => {
-            demo.cluster.nodes[at].kill()?;
-            report_stopped(demo, "killed", &name, leader == Some(at), started)
+        Verb::Begin(fault) => {
+            demo.has(at, fault).then(|| format!("{name} is {} already", fault.state()))
         }
-        (Verb::Pause, _) => {
-            demo.cluster.nodes[at].pause()?;
-            report_stopped(demo, "paused", &name, leader == Some(at), started)
-        }
-        (Verb::Restart, _) => {
-            demo.cluster.restart(at)?;
-            report_running_again(demo, "restarted", &name, at, started)
-        }
-        (Verb::Resume, _) => {
-            demo.cluster.nodes[at].resume()?;
-            report_running_again(demo, "resumed", &name, at, started)
+        Verb::End(fault) => {
+            (!demo.has(at, fault)).then(|| format!("{name} is not {}", fault.state()))
         }
     }
 }
 
-/// Reports that a node was killed or paused. If it was the leader, also waits for a new one and
-/// prints how long that took.
-fn report_stopped(
+/// Names a fault and its cure, as in `n1 is down: \restart n1`.
+fn describe(name: &str, fault: Fault) -> String {
+    format!("{name} is {}: {}", fault.state(), fault.cure(name))
+}
+
+fn apply(demo: &mut DemoContext, verb: Verb, at: usize) -> anyhow::Result<()> {
+    let node = &mut demo.cluster.nodes[at];
+    match verb {
+        Verb::Begin(Fault::Down) => _ = node.kill()?,
+        Verb::End(Fault::Down) => demo.cluster.restart(at)?,
+        Verb::Begin(Fault::Paused) => node.pause()?,
+        Verb::End(Fault::Paused) => node.resume()?,
+        Verb::Begin(Fault::CutOff) => demo.faults.set(&node.name, Fault::CutOff, true),
+        Verb::End(Fault::CutOff) => demo.faults.set(&node.name, Fault::CutOff, false),
+    }
+    // Killing or restarting a node ends its pause, too.
+    demo.faults.set(&demo.cluster.nodes[at].name, Fault::Paused, demo.has(at, Fault::Paused));
+    Ok(())
+}
+
+/// Waits for a new leader if a fault has hit the old one, and returns what there is to report.
+fn await_successor(
     demo: &mut DemoContext,
-    what: &str,
-    name: &str,
-    was_leader: bool,
+    leader: Option<usize>,
     started: Instant,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<String>> {
     if !demo.has_quorum() {
-        return Ok(say(&format!(
-            "{what} {name}: without a majority nothing is acknowledged until another node is back"
-        ))?);
+        let stuck = "without a majority nothing is acknowledged until another node is back";
+        return Ok(Some(stuck.to_owned()));
     }
-    if !was_leader {
-        return Ok(say(&format!("{what} {name}"))?);
+    if leader.is_none_or(|leader| demo.is_sound(leader)) {
+        return Ok(None);
     }
     let successor = demo.wait_leader()?;
     let successor = &demo.cluster.nodes[successor].name;
-    Ok(say(&format!(
-        "{what} {name}: {successor} leads after {} ms",
-        started.elapsed().as_millis()
-    ))?)
+    Ok(Some(format!("{successor} leads after {} ms", started.elapsed().as_millis())))
 }
 
-/// Reports that a node was restarted or resumed, and how long it took to catch up.
-fn report_running_again(
+/// Waits until nodes have caught up after a fault, if they can, and returns what there is to
+/// report.
+fn await_return(
     demo: &mut DemoContext,
-    what: &str,
-    name: &str,
-    at: usize,
+    nodes: &[usize],
     started: Instant,
-) -> anyhow::Result<()> {
-    if !demo.has_quorum() {
-        return Ok(say(&format!("{what} {name}: still without a majority"))?);
+) -> anyhow::Result<Option<String>> {
+    for &at in nodes {
+        if let Some(fault) = Fault::ALL.into_iter().find(|fault| demo.has(at, *fault)) {
+            return Ok(Some(format!("but {}", describe(&demo.cluster.nodes[at].name, fault))));
+        }
     }
-    demo.wait_caught_up(at)?;
-    Ok(say(&format!("{what} {name}: it has caught up after {} ms", started.elapsed().as_millis()))?)
+    if !demo.has_quorum() {
+        return Ok(Some("still without a majority".to_owned()));
+    }
+    for &at in nodes {
+        demo.wait_caught_up(at)?;
+    }
+    let subject = if nodes.len() == 1 { "it has" } else { "they have" };
+    Ok(Some(format!("{subject} caught up after {} ms", started.elapsed().as_millis())))
 }
 
 #[cfg(test)]
@@ -207,22 +289,27 @@ mod tests {
     #[test]
     fn backslash_commands_are_parsed_with_their_node_name() {
         assert_eq!(parse(r"\status"), Control::Status);
-        assert_eq!(parse(r"\kill leader"), Control::Node(Verb::Kill, "leader".to_owned()));
-        assert_eq!(parse(r"  \restart  n1 "), Control::Node(Verb::Restart, "n1".to_owned()));
-        assert_eq!(parse(r"\pause n2"), Control::Node(Verb::Pause, "n2".to_owned()));
-        assert_eq!(parse(r"\resume n2"), Control::Node(Verb::Resume, "n2".to_owned()));
+        for (line, verb, name) in [
+            (r"\kill leader", Verb::Begin(Fault::Down), "leader"),
+            (r"  \restart  n1 ", Verb::End(Fault::Down), "n1"),
+            (r"\pause all", Verb::Begin(Fault::Paused), "all"),
+            (r"\resume n2", Verb::End(Fault::Paused), "n2"),
+            (r"\partition n3", Verb::Begin(Fault::CutOff), "n3"),
+            (r"\heal", Verb::End(Fault::CutOff), "all"),
+        ] {
+            assert_eq!(parse(line), Control::Nodes(verb, name.to_owned()));
+        }
     }
 
     #[test]
     fn invalid_commands_are_refused_with_a_reason() {
-        assert_eq!(parse(r"\kill"), Control::Wrong(r"\kill needs the name of one node".to_owned()));
-        assert_eq!(
-            parse(r"\kill n1 n2"),
-            Control::Wrong(r"\kill needs the name of one node".to_owned())
-        );
-        assert_eq!(
-            parse(r"\explode"),
-            Control::Wrong(r"\explode: not a command here; help lists them".to_owned())
-        );
+        for (line, why) in [
+            (r"\kill", r"\kill needs the name of one node, `leader` or `all`"),
+            (r"\kill n1 n2", r"\kill needs the name of one node, `leader` or `all`"),
+            (r"\log n1", r"\log takes no argument"),
+            (r"\explode", r"\explode: not a command here; \help lists them"),
+        ] {
+            assert_eq!(parse(line), Control::Wrong(why.to_owned()));
+        }
     }
 }

@@ -1,0 +1,200 @@
+//! Carries the traffic between the demo's nodes, so that `\partition` needs no firewall.
+//!
+//! A node listens for its peers on a port that they do not know. Its address in the list of members
+//! belongs to a relay, which copies the bytes of each connection in both directions. While the node
+//! at either end is cut off, the relay drops them, and the nodes notice nothing but silence.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use nix::sys::socket;
+use wire::Hello;
+use wire::frame::FrameBuffer;
+use wire::limits::FRAME_BODY_LEN_MAX;
+
+use super::faults::{Fault, Faults};
+
+/// How often a relay checks whether its node has started.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const BUFFER_LEN: usize = 64 << 10;
+
+/// The relay in front of one node.
+pub(super) struct Relay {
+    name: String,
+    /// Where the other nodes connect.
+    public: SocketAddr,
+    /// Where the node listens.
+    private: SocketAddr,
+    faults: Faults,
+    /// Whether the last attempt to listen has failed.
+    is_port_taken: AtomicBool,
+}
+
+/// The error for a relay whose port another process has taken since it was chosen.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {0}: another process uses that port")]
+pub(super) struct PortTaken(SocketAddr);
+
+impl Relay {
+    /// Starts a relay on background threads. They end when the result is dropped and the node has
+    /// stopped.
+    pub(super) fn start(
+        name: &str,
+        public: SocketAddr,
+        private: SocketAddr,
+        faults: Faults,
+    ) -> Arc<Relay> {
+        let is_port_taken = AtomicBool::new(false);
+        let relay =
+            Arc::new(Relay { name: name.to_owned(), public, private, faults, is_port_taken });
+        let weak = Arc::downgrade(&relay);
+        std::thread::spawn(move || listen_while_node_runs(&weak));
+        relay
+    }
+
+    pub(super) fn check_port(&self) -> Result<(), PortTaken> {
+        if self.is_port_taken.load(Ordering::Relaxed) {
+            Err(PortTaken(self.public))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether the node runs. A paused node does, because the kernel accepts connections for it.
+    fn is_node_running(&self) -> bool {
+        TcpStream::connect(self.private).is_ok()
+    }
+
+    /// Accepts connections until the node has ended.
+    fn accept(self: &Arc<Relay>, listener: TcpListener) {
+        let listener = Arc::new(listener);
+        while let Ok((peer, _)) = listener.accept() {
+            let Ok(node) = TcpStream::connect(self.private) else { break };
+            let relay = Arc::clone(self);
+            let listener = Arc::clone(&listener);
+            // An error ends only this connection.
+            std::thread::spawn(move || relay.carry(&peer, &node, &listener));
+        }
+        stop_listening(&listener);
+    }
+
+    /// Copies the bytes of one connection until either side closes it.
+    fn carry(&self, peer: &TcpStream, node: &TcpStream, listener: &TcpListener) -> io::Result<()> {
+        peer.set_nodelay(true)?;
+        node.set_nodelay(true)?;
+        let (sender, greeting) = read_greeting(peer)?;
+        let is_cut = || [&sender, &self.name].iter().any(|it| self.faults.has(it, Fault::CutOff));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let _ = copy(greeting.chain(peer), node, is_cut);
+                node.shutdown(Shutdown::Both)
+            });
+            let _ = copy(node, peer, is_cut);
+            // The peer dials again at once, and must already be refused if the node was killed.
+            if !self.is_node_running() {
+                stop_listening(listener);
+            }
+            peer.shutdown(Shutdown::Both)
+        })
+    }
+}
+
+/// Listens only while the node does. A refused connection tells the peers that a process has ended,
+/// and they then elect a new leader without waiting for a timeout.
+fn listen_while_node_runs(relay: &Weak<Relay>) {
+    while let Some(relay) = relay.upgrade() {
+        if relay.is_node_running() {
+            let listener = TcpListener::bind(relay.public);
+            relay.is_port_taken.store(listener.is_err(), Ordering::Relaxed);
+            if let Ok(listener) = listener {
+                relay.accept(listener);
+            }
+        }
+        std::thread::sleep(START_POLL_INTERVAL);
+    }
+}
+
+/// Makes the kernel refuse connections, and ends an `accept` that waits in another thread.
+fn stop_listening(listener: &TcpListener) {
+    // It fails if another thread was faster.
+    let _ = socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both);
+}
+
+/// Reads the first frame of a connection. Returns the name of the node that has sent it, which is
+/// empty if it is not a node's greeting, and all bytes that were read.
+fn read_greeting(mut peer: &TcpStream) -> io::Result<(String, io::Cursor<Vec<u8>>)> {
+    let mut frames = FrameBuffer::new(FRAME_BODY_LEN_MAX);
+    let mut bytes = Vec::new();
+    let mut buffer = [0; 1024];
+    let hello = loop {
+        let len = peer.read(&mut buffer)?;
+        bytes.extend_from_slice(&buffer[..len]);
+        frames.push(&buffer[..len]);
+        match frames.next() {
+            Ok(Some(frame)) => break wire::hello::decode_hello(frame).ok(),
+            Ok(None) if len > 0 => {}
+            Ok(None) | Err(_) => break None,
+        }
+    };
+    let sender = match hello {
+        Some(Hello::Peer { peer, .. }) => peer.name,
+        _ => String::new(),
+    };
+    Ok((sender, io::Cursor::new(bytes)))
+}
+
+/// Copies bytes until `from` ends, and drops them while `is_cut`. A stream with a gap is of no use,
+/// so it ends when the cut does.
+fn copy(mut from: impl io::Read, mut to: &TcpStream, is_cut: impl Fn() -> bool) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_LEN];
+    let mut has_gap = false;
+    loop {
+        match from.read(&mut buffer)? {
+            0 => return Ok(()),
+            _ if is_cut() => has_gap = true,
+            _ if has_gap => return Ok(()),
+            len => to.write_all(&buffer[..len])?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use ::tests::wait::{WAIT_MAX, wait_for};
+
+    use super::*;
+
+    #[test]
+    fn a_relay_reports_that_its_port_is_taken() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let relay = Relay::start("n1", address, address, Faults::default());
+        wait_for("it has tried to listen", WAIT_MAX, || relay.check_port().err().ok_or("not yet"));
+    }
+
+    #[test]
+    fn a_peer_that_sees_its_node_end_is_refused_when_it_dials_again() {
+        let node = TcpListener::bind("127.0.0.1:0").unwrap();
+        let public = launcher::free_addresses(Ipv4Addr::LOCALHOST.into(), 1).unwrap()[0];
+        let _relay = Relay::start("n1", public, node.local_addr().unwrap(), Faults::default());
+        let mut peer = wait_for("the relay listens", WAIT_MAX, || {
+            TcpStream::connect(public).map_err(|error| error.to_string())
+        });
+        peer.write_all(&[b'?'; 64]).unwrap();
+        // The relay's checks whether the node runs send nothing.
+        let mut connections = node.incoming().map(Result::unwrap);
+        let relayed = connections.find(|mut it| it.read_exact(&mut [0; 64]).is_ok()).unwrap();
+
+        stop_listening(&node);
+        relayed.shutdown(Shutdown::Both).unwrap();
+        assert_eq!(peer.read(&mut [0]).unwrap(), 0);
+        let error = TcpStream::connect(public).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    }
+}
