@@ -53,7 +53,7 @@ fn simulating_a_seed_range_prints_its_settings_first_and_a_summary_last() {
     assert_eq!(
         counts.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
         [
-            "operations",
+            "requests",
             "crashes",
             "lost writes",
             "leader changes",
@@ -65,9 +65,7 @@ fn simulating_a_seed_range_prints_its_settings_first_and_a_summary_last() {
     assert!(counts.iter().all(|(_, count)| *count > 0), "{out}");
     assert!(lines[2].starts_with("faults: "), "{out}");
     let words: Vec<&str> = lines[3].split_whitespace().collect();
-    let [operations, "operations", "and", faults, "faults", ..] = words[..] else {
-        panic!("{out}")
-    };
+    let [requests, "requests", "and", faults, "faults", ..] = words[..] else { panic!("{out}") };
     assert!(lines[4].starts_with("longest key "), "{out}");
     let words: Vec<&str> = lines[5].split_whitespace().collect();
     let ["keys", "checked", "again", "without", "log", "positions:", checked, ..] = words[..]
@@ -81,8 +79,8 @@ fn simulating_a_seed_range_prints_its_settings_first_and_a_summary_last() {
     };
     let number = |text: &str| text.parse::<f64>().expect("a number");
     assert!(number(seconds) >= 25.0 * 8.0 && number(wall) > 0.0 && number(ratio) > 0.0, "{out}");
-    assert!(number(operations) >= 15.0 && number(faults) >= 1.0, "{out}");
-    assert!(lines[6].ends_with(" committed operations per core-second"), "{out}");
+    assert!(number(requests) >= 15.0 && number(faults) >= 1.0, "{out}");
+    assert!(lines[6].ends_with(" committed writes per core-second"), "{out}");
     assert_eq!(lines[7..], ["seeds=1..25 passed"]);
 }
 
@@ -104,6 +102,31 @@ fn the_same_seeds_print_the_same_on_any_number_of_cores() {
 }
 
 #[test]
+fn the_documented_seed_has_a_leader_most_of_the_time_and_changes_it() {
+    let docs = include_str!("../../docs/testing/simulation.md");
+    let example = docs.lines().find(|line| line.ends_with("# one seed, second by second")).unwrap();
+    let args = Vec::from_iter(example.split_whitespace().skip(2).take_while(|word| *word != "#"));
+    let Finished { out, .. } = run(&args);
+    let seconds_with_leader = out.lines().filter(|row| row.contains(" L t")).count();
+    let is_lively = seconds_with_leader >= 7 && !out.contains("leader changes 0");
+    assert!(is_lively, "choose another seed for the page and for --help:\n{out}");
+}
+
+#[test]
+fn the_report_of_a_seed_knows_the_leader_until_the_last_answer() {
+    let dir = tests::unique::directory();
+    let args = ["--seed", "2", "--faults", "none", "--out", dir.path().to_str().unwrap()];
+    assert_eq!(run(&args).code, Some(0));
+    let latest = |file: &str, field: &str| {
+        let lines = std::fs::read_to_string(dir.path().join(file)).unwrap();
+        let values = lines.lines().map(|line| line.parse::<serde_json::Value>().unwrap());
+        values.filter_map(|value| value[field].as_u64()).max().unwrap()
+    };
+    let last_answer_ms = latest("history.jsonl", "return_ns") / 1_000_000;
+    assert!(last_answer_ms <= latest("leaders.jsonl", "until_ms"));
+}
+
+#[test]
 fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
     let Finished { code, out, err } = run(&["--seed", "7", "--nodes", "5"]);
     assert_eq!((code, err.as_str()), (Some(0), ""), "{out}");
@@ -114,7 +137,7 @@ fn one_seed_shows_a_line_per_second_with_a_column_per_node() {
         ["s", "n1", "n2", "n3", "n4", "n5", "faults"]
     );
     let rows: Vec<&str> =
-        lines[3..].iter().copied().take_while(|line| !line.starts_with("operations ")).collect();
+        lines[3..].iter().copied().take_while(|line| !line.starts_with("requests ")).collect();
     assert!(rows.len() >= 8, "{out}");
     for (second, row) in rows[..rows.len() - 1].iter().enumerate() {
         assert!(row.trim_start().starts_with(&format!("{}.0  ", second + 1)), "{row}");
@@ -163,7 +186,7 @@ fn simulating_a_seed_range_exits_141_when_stdout_is_closed() {
 fn ctrl_c_during_a_seed_range_prints_the_summary_so_far_and_exits_130() {
     let (mut child, mut out) = start(&["--seeds", "1..1000000", "--profile", "calm"]);
     let mut text = String::new();
-    while !text.contains("to seed 100: operations ") {
+    while !text.contains("to seed 100: requests ") {
         assert!(out.read_line(&mut text).expect("text") > 0, "it ended: {text}");
     }
     kill(Pid::from_raw(child.id().try_into().expect("a pid")), Signal::SIGINT).expect("it runs");
@@ -191,7 +214,7 @@ fn ctrl_c_during_the_first_seed_does_not_report_the_range_as_passed() {
 fn a_seed_range_in_which_no_operation_or_fault_occurred_is_inconclusive() {
     let Finished { code, out, .. } = run(&["--seeds", "8..9", "--for", "0s"]);
     assert_eq!(code, Some(4), "{out}");
-    let never = "inconclusive: seeds=8..9 never had operations, crashes, lost writes, leader \
+    let never = "inconclusive: seeds=8..9 never had requests, crashes, lost writes, leader \
                  changes, installs, leader transfers, member changes";
     assert_eq!(out.lines().last(), Some(never), "no time, no seed");
 }
@@ -354,7 +377,7 @@ fn a_simulation_passes_with_its_faults_and_clients_turned_off_by_options() {
         "2s",
     ]);
     assert_eq!(code, Some(0), "{out}");
-    assert!(out.contains("\noperations "), "{out}");
+    assert!(out.contains("\nrequests "), "{out}");
     assert!(!out.contains("killed ") && !out.contains("power-lost "), "{out}");
 }
 

@@ -179,12 +179,6 @@ impl Run {
             .collect()
     }
 
-    /// Returns the node that leads in the highest term, counted from 0, and that term.
-    pub fn leader(&self) -> Option<(usize, u64)> {
-        let node = crate::faults::inject::leader(&self.world)?;
-        Some((node, self.world.hosts[node].process.as_ref()?.raft().term().0))
-    }
-
     /// Returns the recording of the clients' calls so far, as the linearizability checker gets it.
     pub fn recording(&self) -> checker::Recording {
         let clerks = &self.world.clerks;

@@ -65,7 +65,8 @@ pub(super) fn of(timeline: &Timeline, records: &Records) -> Vec<Impact> {
 }
 
 fn leaders(records: &Records, from_ns: u64, to_ns: u64) -> Vec<String> {
-    // Leaders are polled, real ones less often, so a shorter gap in the records means nothing.
+    // Real leaders are polled, so a shorter gap in the records means nothing. In a simulation it is
+    // a handover that clients hardly notice.
     let poll_ns = if records.run.scenario.is_some() { 1_000_000_000 } else { 10_000_000 };
     let all = &records.leaders;
     let before = all.partition_point(|seen| seen.at_ns() <= from_ns).saturating_sub(1);

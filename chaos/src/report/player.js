@@ -3,10 +3,12 @@
 
 const { from_us, to_us, nodes, cuts, entries, flights, calls } = recording;
 const isStory = recording.steps.length > 0;
-const COLUMNS = 8, LINES = 6, RADIUS = 36;
+const LINES = 6, RADIUS = 36;
 const HUES = [20, 212, 145, 290, 36, 345, 182, 250, 85];
 // Positions per millisecond of play: a message of a story is in flight for 0.4 s.
 const PACE = 36;
+// The time for which a caption stays when a story plays by itself, for each of its characters.
+const READING_MS = 40;
 
 const byId = id => document.getElementById(id);
 const hue = term => `--hue:${HUES[term % HUES.length]}`;
@@ -125,7 +127,7 @@ function drawNode({ role, term, vote, timer, paused }, node, us) {
       r: RADIUS + 5, class: 'timer', pathLength: 1, 'stroke-dasharray': `${left} 1`,
       transform: 'rotate(-90)',
     }),
-    text(0, -11, 'name', `n${node + 1}`), text(0, 5, '', role.replace('-candidate', '-vote')),
+    text(0, -11, 'name', `n${node + 1}`), text(0, 5, 'role', role),
     text(0, 20, '', `term ${term}`), text(0, node ? RADIUS + 20 : -RADIUS - 12, 'dim', note));
 }
 
@@ -150,7 +152,15 @@ function drawFlight({ ends, span: [sent, arrives], label, text: words, lost }) {
     ] : svg('circle', { r: 3 }));
 }
 
-function drawLog(state, node, indexes, x) {
+// On a phone, a node's name is above its log instead of beside it, and fewer entries are shown.
+function logLayout() {
+  const width = byId('logs').clientWidth;
+  if (width < 520) return { columns: 5, left: 8, above: 20, pitch: 78 };
+  return { columns: width < 680 ? 6 : 8, left: 126, above: 0, pitch: 57 };
+}
+
+// `markers` are the names and values of what the leader knows of this node.
+function drawLog(state, node, markers, { indexes, x, above, pitch }) {
   const [first, last] = [indexes[0], indexes.at(-1)];
   const drawEntry = index => {
     const term = termAt(state, index), [label, words] = entryAt(state, node, index) ?? ['', ''];
@@ -160,21 +170,29 @@ function drawLog(state, node, indexes, x) {
       svg('rect', { width: 66, height: 36, rx: 4 }),
       text(33, 15, 'label', clip(label, 8)), text(33, 30, '', `term ${term}`));
   };
+  const drawMarker = ([name, index]) => indexes.includes(index) &&
+    group(x(index) + 33, 37, { class: `marker ${name}` },
+      svg('title', {}, `The leader's ${name} for n${node + 1} is ${index}`),
+      svg('path', { d: 'M0 0l5 5h-10z' }), text(0, 14, '', name));
   const width = x(Math.min(state.base, last)) + 66 - x(first);
-  const voters = votersChange && state.voters.length;
-  const facts = [state.value && `x = ${clip(state.value, 6)}`, `commit ${state.commit}`];
-  return group(0, 22 + 44 * node, { class: state.role },
-    text(0, 15, 'name left', `n${node + 1}`),
-    text(28, 15, 'left', voters ? `sees ${voters} voters` : state.role),
-    text(0, 31, 'dim left', facts.filter(fact => fact).join(', ')),
+  const voters = votersChange && state.role !== 'learner' && state.voters.length;
+  const role = voters ? `sees ${voters} voters` : state.role;
+  const facts = [state.value && `x = ${clip(state.value, 6)}`, `commit ${state.commit}`]
+    .filter(fact => fact);
+  const outOfView = markers.filter(([, index]) => !indexes.includes(index)).map(it => it.join(' '));
+  const nameY = above ? -6 : 15;
+  return group(0, 22 + above + pitch * node, { class: state.role },
+    text(0, nameY, 'name left', `n${node + 1}`), text(28, nameY, 'left', role),
+    above ? text(124, nameY, 'dim left', facts.concat(outOfView).join(', '))
+      : [facts, outOfView].map((line, at) => text(0, 31 + 15 * at, 'dim left', line.join(', '))),
     first <= state.base && [
       svg('rect', { x: x(first), width, height: 36, rx: 4, class: 'snapshot' }),
       text(x(first) + width / 2, 22, '', width > 66 ? 'only in its snapshot' : 'snapshot'),
     ],
-    indexes.map(drawEntry),
+    indexes.map(drawEntry), markers.map(drawMarker),
     lastIndex(state) < first && text(x(first) + 4, 22, 'dim left',
       lastIndex(state) ? `its log ends at ${lastIndex(state)}` : 'its log is empty'),
-    lastIndex(state) > last && text(x(last + 1) + 4, 22, '', '…'),
+    lastIndex(state) > last && text(x(last + 1) + 2, 22, '', '…'),
     first <= state.commit + 1 && state.commit <= last &&
       svg('rect', { x: x(state.commit + 1) - 6, y: -3, width: 4, height: 42, class: 'commit' }));
 }
@@ -185,21 +203,31 @@ const votersChange = isStory && new Set(nodes[0].map(([, it]) => it.voters.lengt
 
 function drawLogs(states, focus) {
   const leader = states.filter(it => it.role === 'leader').sort((a, b) => b.term - a.term)[0];
-  const end = focus && !isStory ? focus + 1
-    : Math.max(...(leader && !isStory ? [leader] : states).map(lastIndex));
-  const first = Math.max(firstIndex, end - COLUMNS + 1), x = index => 126 + 74 * (index - first);
-  const indexes = Array.from({ length: COLUMNS }, (_, column) => first + column);
-  const height = 38 + 44 * states.length;
+  const { columns, left, above, pitch } = logLayout();
+  // The last column is for nextIndex. The view goes back if a caption is about an earlier entry.
+  const end = 1 + (focus && !isStory ? focus
+    : Math.max(...(leader && !isStory ? [leader] : states).map(lastIndex)));
+  const first = Math.max(firstIndex, Math.min(end - columns + 1, focus ? focus - 1 : Infinity));
+  const indexes = Array.from({ length: columns }, (_, column) => first + column)
+    .filter(index => index === first || index <= end);
+  const x = index => left + 74 * (index - first);
+  const height = 38 + above + pitch * states.length;
+  const markers = node => {
+    const [, matchIndex, nextIndex] = leader?.progress?.find(([of]) => of === node) ?? [];
+    return nextIndex ? Object.entries({ matchIndex, nextIndex }) : [];
+  };
   const copies = index => states.filter((it, node) => leader.voters.includes(node) &&
     (index <= it.base || termAt(it, index) === termAt(leader, index) &&
       entryAt(it, node, index) === entryAt(leader, states.indexOf(leader), index))).length;
-  fill(byId('logs'), { viewBox: `0 0 730 ${height}` }, [
+  fill(byId('logs'), { viewBox: `0 0 ${x(first + columns) + 10} ${height}` }, [
     indexes.includes(focus) &&
       svg('rect', { x: x(focus) - 4, width: 74, height, rx: 6, class: 'focus' }),
-    text(0, 14, 'dim left', 'index'), indexes.map(index => text(x(index) + 33, 14, '', index)),
-    states.map((state, node) => drawLog(state, node, indexes, x)),
+    !above && text(0, 14, 'dim left', 'index'),
+    indexes.map(index => text(x(index) + 33, 14, '', index)),
+    states.map((state, node) => drawLog(state, node, markers(node), { indexes, x, above, pitch })),
     leader && [
-      text(0, height - 6, 'dim left', `voters that match n${states.indexOf(leader) + 1}`),
+      text(0, height - 6 - 0.8 * above, 'dim left',
+        `voters that match n${states.indexOf(leader) + 1}`),
       indexes.filter(index => termAt(leader, index) !== undefined).map(index =>
         text(x(index) + 33, height - 6, '', `${copies(index)} of ${leader.voters.length}`)),
     ],
@@ -213,12 +241,13 @@ function drawLists(us, isWrong) {
   fill(byId('calls'), {}, made.slice(-LINES).map(call => {
     let [kind, told] = hasEnded(call) ? call.outcome : ['waiting', 'waiting…'];
     if (isWrong && call === calls.at(-1)) [kind, told] = ['wrong', `${told} (wrong)`];
-    return html('div', { title: `${call.text} → ${told}` },
-      `c${call.client}: ${clip(sized(call.text), 24)} → `, html('b', { class: kind }, told));
+    return html('div', {},
+      `c${call.client}: ${sized(call.text)} → `, html('b', { class: kind }, sized(told)));
   }));
   fill(byId('messages'), {}, labelled.filter(it => it.us[0] <= us).slice(-LINES).map(it =>
-    html('div', { title: it.text, class: it.us[1] <= us ? 'past' : '' },
-      `${it.ends.join(it.lost ? ' ✕ ' : ' → ')}: ${sized(it.text)}`)));
+    html('div', { class: it.us[1] <= us ? 'past' : '' },
+      html('b', {}, it.ends.join(it.lost ? ' ✕ ' : ' → ')),
+      sized(it.text).split(/(?<=,) /).map(field => [' ', html('span', {}, field)]))));
 }
 
 function draw() {
@@ -234,6 +263,7 @@ function draw() {
   byId('caption').className = isWrong ? 'wrong' : '';
   byId('clock').textContent = `${((isStory ? us - from_us : us) / 1000).toFixed(1)} ms`;
   byId('slider').value = position;
+  byId('player').classList.toggle('ended', position === stops.at(-1));
   byId('play').textContent = target === null ? 'Play' : 'Pause';
   fill(byId('net'), {}, [
     states.map((_, from) => states.map((_, to) => from !== to && drawLink(from, to, cut))),
@@ -271,7 +301,7 @@ function playTo(to) {
       // Waiting for a timeout is dull, and a caption needs time to be read.
       const hurry = labelled.some(it => isInFlight(it) && !it.lost) ? 1 : 10;
       position = Math.min(position + ms * PACE * hurry, stop);
-      if (isStory && position === stop) restMs = 30 * byId('caption').textContent.length;
+      if (isStory && position === stop) restMs = READING_MS * byId('caption').textContent.length;
     }
     if (position >= target) return jump(target);
     draw();
@@ -320,5 +350,6 @@ byId('left-out').hidden = !recording.left_out;
 byId('left-out').textContent = `This run is too long for one page, so the player leaves out its ` +
   `first ${(from_us / 1e6).toFixed(2)} s, with ${recording.left_out} events. ` +
   `With --trace, chaos sim prints all of them.`;
+window.onresize = draw;
 window.onhashchange = () => jump(stops[location.hash.slice(1) - 1] ?? position);
 window.onhashchange();

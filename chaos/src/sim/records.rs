@@ -16,9 +16,6 @@ use crate::report::{
 };
 use crate::run::artifacts::{Artifacts, cannot_write};
 
-/// The simulated time between two samples of which node leads.
-const SAMPLE_US: u64 = 5_000;
-
 /// Returns each scheduled fault of a simulated run with its start and end, in simulated
 /// microseconds.
 pub(super) fn spans(plan: &Plan) -> impl Iterator<Item = (&Fault, Range<u64>)> {
@@ -38,19 +35,22 @@ pub(super) fn write(
 ) -> Result<(), Failure> {
     let plan = recipe.plan(seed);
     let mut run = Run::new(&plan);
-    let mut leaders = Vec::new();
     let mut faults = Vec::new();
     run.record();
     let reasons = loop {
-        match run.advance(SAMPLE_US) {
+        match run.advance(u64::MAX) {
             Ok(None) => {}
             Ok(Some(_)) => break Vec::new(),
             Err(failure) => break vec![failure.to_string()],
         }
-        if let Some((node, term)) = run.leader() {
-            Leadership::note(&mut leaders, format!("n{}", node + 1), term, run.now_us() / 1000);
-        }
     };
+    let playback = run.take_playback();
+    let mut leaders = Vec::new();
+    for (node, term, span) in playback.leaders() {
+        for at_us in [span.start, span.end] {
+            Leadership::note(&mut leaders, format!("n{}", node + 1), term, at_us / 1000);
+        }
+    }
     for (id, (fault, span)) in
         spans(&plan).enumerate().filter(|(_, (_, span))| span.start <= run.now_us())
     {
@@ -66,7 +66,15 @@ pub(super) fn write(
     let recording = run.recording();
     files.record(recording.ops())?;
     files.flush()?;
-    let about = json!({"title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed)});
+    let requests = run.report().calls;
+    let recorded = recording.ops().len();
+    let scope = format!(
+        "Clients finished {requests} requests. The report counts the {recorded} that are checked \
+         for linearizability, and leaves out failed and stale reads, watches, leases and the like."
+    );
+    let about = json!({
+        "title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed), "scope": scope,
+    });
     files.json("run.json", &about).map_err(cannot)?;
     let mut coverage = Coverage::default();
     coverage.add_checked("Raft's invariants and every reply, at each step until the run ended");
@@ -84,9 +92,9 @@ pub(super) fn write(
     files.json("result.json", &result).map_err(cannot)?;
     files.lines("faults.jsonl", &faults).map_err(cannot)?;
     files.lines("leaders.jsonl", &leaders).map_err(cannot)?;
-    files.lines("recording.json", &[run.take_playback()]).map_err(cannot)?;
+    files.lines("recording.json", &[playback]).map_err(cannot)?;
     let verdict = (exit == Exit::Violation).then(|| checker::check(&recording, &Limits::default()));
     let page = dir.join(report::FILE);
     let table = report::write(&Records::read(dir)?, recording.ops(), verdict.as_ref(), &page)?;
-    Ok(writeln!(out, "{table}report: {}", page.display())?)
+    Ok(writeln!(out, "{table}{scope}\nreport: {}", page.display())?)
 }

@@ -36,7 +36,7 @@ const MUST_HAPPEN: [Effect; 3] =
 #[derive(Default)]
 pub(crate) struct Totals {
     pub(crate) seeds: u64,
-    operations: u64,
+    requests: u64,
     leader_changes: u64,
     installs: u64,
     committed: u64,
@@ -66,7 +66,7 @@ pub(crate) struct Totals {
 impl Totals {
     pub(crate) fn add(&mut self, report: &Report) {
         self.seeds += 1;
-        self.operations += report.calls;
+        self.requests += report.calls;
         self.leader_changes += report.leader_changes.saturating_sub(1);
         self.installs += report.installs;
         self.committed += report.acknowledged;
@@ -139,7 +139,7 @@ impl Totals {
     fn counts(&self) -> [(&'static str, u64); 7] {
         let effects = &self.effects;
         [
-            ("operations", self.operations),
+            ("requests", self.requests),
             ("crashes", effects[Effect::Killed] + effects[Effect::PowerLost]),
             ("lost writes", effects[Effect::LostSector]),
             ("leader changes", self.leader_changes),
@@ -156,21 +156,21 @@ impl Totals {
         let cpu = spent.cpu.as_secs_f64();
         format!(
             "simulated {simulated:.0} s in {wall:.1} s: {:.0} x real time, {:.0} x per core; {:.0} \
-             committed operations per core-second",
+             committed writes per core-second",
             simulated / wall.max(1e-6),
             simulated / cpu.max(1e-6),
             self.committed as f64 / cpu.max(1e-6),
         )
     }
 
-    /// Formats the operations and faults per simulated second, and the longest recovery.
+    /// Formats the requests and faults per simulated second, and the longest recovery.
     pub(crate) fn rates(&self) -> String {
         let seconds = (self.simulated_us as f64 / 1e6).max(1e-6);
         let faults: u64 = FAULTS.iter().map(|effect| self.effects[*effect]).sum();
         format!(
-            "{:.1} operations and {:.1} faults per simulated second; a majority resumed serving \
+            "{:.1} requests and {:.1} faults per simulated second; a majority resumed serving \
              within {:.1} s after its faults stopped",
-            self.operations as f64 / seconds,
+            self.requests as f64 / seconds,
             faults as f64 / seconds,
             self.core_us_max as f64 / 1e6
         )
@@ -218,7 +218,7 @@ impl Totals {
     }
 }
 
-/// Lists the main counts, such as `operations 12345, crashes 67`.
+/// Lists the main counts, such as `requests 12345, crashes 67`.
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts: Vec<String> =
@@ -266,10 +266,10 @@ mod tests {
         let changes = ["leader changes", "installs", "leader transfers", "member changes"];
         assert_eq!(
             totals.missing(Profile::Default),
-            [&["operations", "crashes", "lost writes"][..], &changes].concat()
+            [&["requests", "crashes", "lost writes"][..], &changes].concat()
         );
-        assert_eq!(totals.missing(Profile::Network), [&["operations"][..], &changes].concat());
-        assert_eq!(totals.missing(Profile::Calm), ["operations"]);
+        assert_eq!(totals.missing(Profile::Network), [&["requests"][..], &changes].concat());
+        assert_eq!(totals.missing(Profile::Calm), ["requests"]);
         assert!(!totals.missing(Profile::Damage).contains(&"member changes"));
         // The first leader does not count as a change.
         let mut report = Report {

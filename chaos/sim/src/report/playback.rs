@@ -3,16 +3,19 @@
 //! from 0.
 
 mod labels; // a few words for each entry, message and outcome
+mod messages; // messages between nodes, in the words of the Raft paper
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use raft::{Raft, RoleName};
 use serde::Serialize;
 use wire::{Reply, Request};
 
+use crate::faults::inject;
 use crate::machine::process;
 use crate::network::{Packet, peers};
-use crate::report::words::{ShowClerkRequest, ShowFrame, ShowReply, ShowRequest, decoded, shown};
+use crate::report::words::{ShowClerkRequest, ShowReply, ShowRequest, decoded, shown};
 use crate::world::World;
 
 /// The maximum number of node states and messages in the animation of a run. Each takes some 150
@@ -45,6 +48,20 @@ pub struct Playback {
     /// For each node, the ticks that its election timer had counted at the last update.
     #[serde(skip)]
     counted: BTreeMap<usize, u64>,
+    /// The successive leaders with their terms, each with the time from which it leads.
+    #[serde(skip)]
+    leaders: Vec<(u64, Option<(usize, u64)>)>,
+}
+
+impl Playback {
+    /// Returns the successive leaders of the whole run: the node, its term, and the microseconds
+    /// during which it led. Of two nodes that think they lead, the one with the higher term counts.
+    pub fn leaders(&self) -> impl Iterator<Item = (usize, u64, Range<u64>)> {
+        let ends = self.leaders.iter().skip(1).map(|(at_us, _)| *at_us).chain([self.to_us]);
+        self.leaders.iter().zip(ends).filter_map(|((from_us, leader), to_us)| {
+            leader.map(|(node, term)| (node, term, *from_us..to_us))
+        })
+    }
 }
 
 /// The state of a node as the HTML player shows it. A node that is down keeps its last state,
@@ -62,6 +79,9 @@ struct State {
     base: u64,
     /// The log as runs of entries of one term: the last index and the term of each run.
     log: Vec<(u64, u64)>,
+    /// What a leader knows of each other member: its place, its `matchIndex` and its `nextIndex`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    progress: Vec<(usize, u64, u64)>,
     /// When the election timer was set, and when it runs out.
     timer: Option<(u64, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,6 +149,9 @@ pub(crate) fn update(world: &mut World) {
         note(&mut playback.nodes[node], world.now_us, now);
     }
     note(&mut playback.cuts, world.now_us, world.network.cut_links().collect());
+    let leader = inject::leader(world)
+        .and_then(|node| Some((node, world.hosts[node].process.as_ref()?.raft().term().0)));
+    note(&mut playback.leaders, world.now_us, leader);
     world.playback = Some(playback);
 }
 
@@ -143,7 +166,8 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
     let host = &world.hosts[node];
     let Some(running) = &host.process else {
         let kept = if host.is_lost { State::default() } else { before };
-        return State { role: "down", timer: None, paused: false, value: None, ..kept };
+        let progress = Vec::new();
+        return State { role: "down", progress, timer: None, paused: false, value: None, ..kept };
     };
     let raft = running.raft();
     let tick_us = world.plan.ticks.tick_us;
@@ -170,6 +194,9 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
         running.state().get(KEY).map(|record| shown(&record.value).into())
     };
     let place = |id| peers::place_of(world, node, id);
+    let progress = raft.progress().filter_map(|(id, follower)| {
+        Some((place(id)?, follower.match_index().0, follower.next_index().0))
+    });
     State {
         role: role(raft),
         term: raft.term().0,
@@ -178,6 +205,7 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
         commit: raft.commit_index().0,
         base,
         log,
+        progress: progress.collect(),
         timer,
         value,
         paused: world.now_us + PAUSE_US_MIN < host.paused_until_us
@@ -185,13 +213,14 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
     }
 }
 
+/// Returns a node's role by the name that `kvcli status` has for it.
 fn role(raft: &Raft) -> &'static str {
     match raft.role() {
         RoleName::Leader => "leader",
         RoleName::Candidate => "candidate",
         RoleName::PreCandidate => "pre-candidate",
-        RoleName::Follower if raft.membership().voters.contains(&raft.id()) => "follower",
-        RoleName::Follower => "non-voter",
+        RoleName::Follower if raft.membership().learners.contains(&raft.id()) => "learner",
+        RoleName::Follower => "follower",
     }
 }
 
@@ -210,7 +239,7 @@ pub(crate) fn packet(world: &mut World, packet: &Packet, delivery: Delivery) {
             ends: [packet.from, packet.to].map(|node| format!("n{}", node + 1)),
             us: [packet.sent_us, world.now_us],
             label: labels::frame(frame)?,
-            text: ShowFrame(frame).to_string(),
+            text: messages::describe(frame),
             lost: delivery == Delivery::Lost || world.hosts[packet.to].process.is_none(),
         })
     }));
@@ -240,7 +269,7 @@ pub(crate) fn reply(world: &mut World, node: usize, clerk: u64, reply: &Reply) {
         ends: [format!("n{}", node + 1), format!("c{clerk}")],
         us,
         label: if matches!(reply, Reply::NotLeader { .. }) { "not leader" } else { "reply" }.into(),
-        text: labels::short(ShowReply(reply).to_string()),
+        text: labels::reply(reply).unwrap_or_else(|| labels::short(ShowReply(reply).to_string())),
         lost: !world.calm && world.clerks.is_cut(clerk, node),
     });
 }

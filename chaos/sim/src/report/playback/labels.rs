@@ -6,6 +6,7 @@ use raft::{AppendOutcome, ENTRY_HEADER_LEN, EntryHeader, EntryKind, Index, Messa
 use wire::command::{Command, Op, decode_membership};
 use wire::{MemberRole, PeerFrame, Reply, Write};
 
+use super::messages::indexes;
 use crate::cluster::Outcome;
 use crate::report::words::{ShowOp, ShowWriteId, shown};
 
@@ -75,11 +76,10 @@ pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
         | Message::RequestVoteReply { vote_granted, .. } => {
             if *vote_granted { "yes" } else { "no" }.into()
         }
-        Message::Append { prev_log_index, entries, .. } => match &entries[..] {
-            [] => format!("have {}?", prev_log_index.0),
-            [one] => format!("append {}", one.index.0),
-            [first, .., last] => format!("append {}–{}", first.index.0, last.index.0),
-        },
+        Message::Append { prev_log_index, entries, .. } if entries.is_empty() => {
+            format!("have {}?", prev_log_index.0)
+        }
+        Message::Append { entries, .. } => format!("append {}", indexes(entries)),
         Message::AppendReply { outcome: AppendOutcome::Accepted { match_index }, .. } => {
             format!("ok {}", match_index.0)
         }
@@ -96,20 +96,27 @@ pub(super) fn frame(frame: &PeerFrame<'_>) -> Option<String> {
 
 /// Returns the class of an outcome (`ok`, `failed` or `unknown`) and its text.
 pub(super) fn outcome(outcome: &Outcome) -> (&'static str, String) {
-    let told = match outcome {
-        Ok(Reply::Written(written)) => {
+    match outcome {
+        Ok(answer) => ("ok", reply(answer).unwrap_or_else(|| "done".into())),
+        Err(ClerkError::Unknown { .. }) => ("unknown", "outcome unknown".into()),
+        Err(ClerkError::NotDone { .. }) => ("failed", "not done, safe to retry".into()),
+        Err(error) => ("failed", short(error.to_string())),
+    }
+}
+
+/// Describes the reply to a write or to a read of keys. Returns `None` for other replies.
+pub(super) fn reply(reply: &Reply) -> Option<String> {
+    Some(short(match reply {
+        Reply::Written(written) => {
             let name = written.outcome.name().replace('_', " ");
             format!("{name}, at index {}", written.position.0)
         }
-        Ok(Reply::Records { records, .. }) if records.is_empty() => "no such key".into(),
-        Ok(Reply::Records { records, .. }) => {
+        Reply::Records { records, .. } if records.is_empty() => "no such key".into(),
+        Reply::Records { records, .. } => {
             let pairs = records.iter().map(|it| [shown(&it.key), shown(&it.value)].join(" = "));
             Vec::from_iter(pairs).join(", ")
         }
-        Ok(Reply::Range(page)) => format!("keys found: {}", page.records.len()),
-        Ok(_) => "done".into(),
-        Err(ClerkError::Unknown { .. }) => return ("unknown", "outcome unknown".into()),
-        Err(error) => return ("failed", short(error.to_string())),
-    };
-    ("ok", short(told))
+        Reply::Range(page) => format!("keys found: {}", page.records.len()),
+        _ => return None,
+    }))
 }
