@@ -84,16 +84,16 @@ pub(crate) enum Command {
     /// failed, 3 the cluster missed a deadline, 4 inconclusive (an expected event, such as a crash
     /// or a leader change, occurred in no seed), 64 wrong command line, 130 interrupted.
     #[command(after_help = "Examples:\n  chaos sim\n  chaos sim --seeds 1..1000\n  chaos sim \
-                            --seeds 1.. --for 10m --nodes 5\n  chaos sim --seed 42 --nodes 5\n  \
-                            chaos sim --seed 42 --nodes 5 --trace | less\n  chaos sim --seeds \
+                            --seeds 1.. --for 10m --nodes 5\n  chaos sim --seed 3\n  \
+                            chaos sim --seed 3 --trace | less\n  chaos sim --seeds \
                             1..1000 --profile storm --shrink")]
     Sim(SimArgs),
-    /// Watch Raft at work, step by step: an election, Figure 8, a snapshot and more.
+    /// Watch Raft at work, step by step: a write, an election, Figure 8 and more.
     ///
     /// A story runs real nodes in the simulator, and writes a web page with a player and captions.
     /// It needs neither root nor a cluster.
-    #[command(after_help = "Examples:\n  chaos story\n  chaos story figure-8\n  chaos story \
-                            retry --broken")]
+    #[command(after_help = "Examples:\n  chaos story\n  chaos story all\n  chaos story \
+                            figure-8\n  chaos story retry --broken")]
     Story(crate::story::StoryArgs),
     #[command(flatten)]
     Manual(crate::manual::Command),

@@ -6,7 +6,10 @@
 mod clients; // retries and reads
 mod elections;
 mod logs; // repair, commitment, snapshots and members
+mod replication; // an ordinary write
 mod stage; // what a script can do
+
+use serde::Serialize;
 
 use self::stage::{Stage, Unmet};
 use crate::report::failure::{self, Violation};
@@ -16,7 +19,9 @@ use crate::report::playback::{self, Playback};
 /// written. Timeouts are random, and a script may need some luck with them, such as who is elected.
 const SEEDS_MAX: u64 = 100;
 
-pub const STORIES: [Story; 9] = [
+/// The stories, in the order in which a reader should take them.
+pub const STORIES: [Story; 10] = [
+    replication::REPLICATION,
     elections::ELECTION,
     elections::SPLIT_VOTE,
     elections::SAVED_VOTE,
@@ -28,6 +33,7 @@ pub const STORIES: [Story; 9] = [
     logs::MEMBERS,
 ];
 
+#[derive(Serialize)]
 pub struct Story {
     pub name: &'static str,
     pub title: &'static str,
@@ -37,6 +43,7 @@ pub struct Story {
     /// show what then goes wrong.
     pub flaw: Option<&'static str>,
     node_count: usize,
+    #[serde(skip)]
     script: fn(&mut Stage) -> Result<(), Unmet>,
 }
 

@@ -29,8 +29,8 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     s.partition(&[N1]);
     s.say(
         "§5.3",
-        "All three logs agree. Then the leader n1 is cut off from its followers, but not from its \
-         clients.",
+        &["All three logs agree. Then the leader n1 is cut off from its followers, but not from \
+             its clients."],
     );
     let index = s.last(N1).next();
     s.focus = Some(index);
@@ -38,8 +38,10 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     s.until(|s| s.last(N1).0 == index.0 + 2)?;
     s.say(
         "§5.3",
-        "n1 has not noticed yet, and appends three writes. They reach no other node, so it cannot \
-         commit them, and the client gets no answer.",
+        &[
+            "n1 has not noticed yet, and appends three writes.",
+            "They reach no other node, so n1 cannot commit them, and the client gets no answer.",
+        ],
     );
     s.elect(N2)?;
     let writer = s.client_of(N2);
@@ -47,15 +49,21 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(requests.iter().all(|pending| matches!(s.outcome(*pending), Some(Err(_)))))?;
     s.say(
         "§5.3",
-        "n1 steps down for lack of a majority. The other two elect n2, and commit entries of term \
-         2 at the same indexes. From index {i} on, the logs conflict.",
+        &[
+            "n1 steps down for lack of a majority, and the other two elect n2.",
+            "They commit entries of term 2 at the same indexes. From index {i} on, \
+             the logs conflict.",
+        ],
     );
     s.hand_over(N3)?;
     s.until_current(&[N2, N3])?;
     s.say(
         "§5.3",
-        "An operator moves the leadership on to n3. A new leader does not know where the log of n1 \
-         parts from its own, so it begins by assuming that they agree.",
+        &[
+            "An operator moves the leadership on to n3.",
+            "A new leader assumes that all logs agree with its own, so its nextIndex \
+             for n1 is too high.",
+        ],
     );
     s.heal();
     let next_index = |raft: &raft::Raft| raft.progress().next().map(|(_, n1)| n1.next_index());
@@ -63,15 +71,20 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(s.is(N1, Follower, 3))?;
     s.say(
         "§5.3",
-        "The cut heals. Each AppendEntries names the index and term of the entry before it. n1 has \
-         another term there, and refuses. So n3 goes back to the last entry that they share, and \
-         sends everything after it.",
+        &[
+            "The cut heals. n1 refuses AppendEntries, because its log does not match prevLogIndex \
+             and prevLogTerm.",
+            "So n3 moves nextIndex back to {i}, just after the last entry that they share, and \
+             sends from there.",
+        ],
     );
     s.until_current(&[N1])?;
     s.say(
         "§5.3",
-        "n1 deletes its conflicting entries, and takes those of the leader. B, C and D are gone, \
-         and that breaks no promise: the client was never told that they were done.",
+        &[
+            "n1 deletes its conflicting entries, and takes those of the leader.",
+            "B, C and D are gone. That breaks no promise, because they were never acknowledged.",
+        ],
     );
     Ok(())
 }
@@ -94,8 +107,10 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.focus = Some(index);
     s.say(
         "§5.4.2",
-        "Is an entry safe once a majority has it? Not always. Watch index {i}, which is index 2 in \
-         the paper's figure; n1 to n5 are its S1 to S5. n1 leads in term 2.",
+        &[
+            "Is an entry safe once a majority has it? Not always.",
+            "n1 to n5 are the paper's S1 to S5, and index {i} is its index 2.",
+        ],
     );
     // Entries of terms 3 and 4 never arrive, and that of term 2 never at n4.
     s.lose(|_, to, frame| {
@@ -107,9 +122,11 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.until(|s| has(s, N2, 2))?;
     s.say(
         "Figure 8 (a)",
-        "n1 appends x=B at index {i}, in term 2. The entry reaches only n2. (The value has 1 MiB, \
-         so it always travels in a message of its own. A small one would later share a message \
-         with newer entries, and the figure could not happen.)",
+        &[
+            "n1 appends x=B at index {i}, in term 2. The entry reaches only n2.",
+            "The value has 1 MiB, so it never shares a message with newer entries. The figure \
+             needs that.",
+        ],
     );
     s.crash(N1);
     s.heal();
@@ -117,9 +134,11 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(has(s, N5, 3))?;
     s.say(
         "Figure 8 (b)",
-        "n1 fails. n5 wins term 3 with the votes of n3 and n4, which never saw x=B. Like every new \
-         leader it appends an empty entry, so n5 now has a rival entry at index {i}, of term 3. \
-         Its messages are lost.",
+        &[
+            "n1 fails. n5 wins term 3 with the votes of n3 and n4, which never saw x=B.",
+            "Like every new leader, n5 appends an empty entry: a rival at index {i}. It \
+             reaches nobody.",
+        ],
     );
     s.crash(N5);
     s.start(N1);
@@ -127,9 +146,10 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(s.is(N1, Leader, 4))?;
     s.say(
         "Figure 8 (c)",
-        "n5 fails, with that entry on its disk. n1 restarts, wins term 4, and goes on replicating \
-         its log. Every message with its new entries of term 4 is lost. But n3 also lacks x=B, and \
-         that message will arrive.",
+        &[
+            "n5 fails, with that entry on its disk. n1 restarts, and wins term 4.",
+            "Its new entries of term 4 get lost on the way, but x=B will reach n3.",
+        ],
     );
     s.until_at(N1, |raft| {
         raft.progress().filter(|(_, it)| it.match_index() == index).count() == 2
@@ -137,10 +157,11 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(has(s, N3, 2) && s.raft(N1).commit_index() < index)?;
     s.say(
         "Figure 8 (c), §5.4.2",
-        "x=B is now on three of five nodes, and n1 knows it. Yet n1 does not commit it, because \
-         the entry is of term 2, and a leader counts copies only for entries of its own term, 4. \
-         The danger is n5: its last entry is of term 3, while the logs of n2, n3 and n4 end in \
-         term 2, so they would still vote for it.",
+        &[
+            "x=B is now on three of five nodes, as matchIndex tells n1. Yet n1 does not commit it.",
+            "The entry is of term 2, and a leader counts copies only for entries of its own term.",
+            "The danger is n5. Its log ends in term 3, so n2, n3 and n4 would vote for it.",
+        ],
     );
     s.crash(N1);
     s.start(N5);
@@ -148,28 +169,33 @@ fn figure_8(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(s.is(N5, Leader, 5) && has(s, N2, 2) && has(s, N3, 2))?;
     s.say(
         "Figure 8 (d), §5.4.1",
-        "And so it happens: n1 fails, and n5 returns and wins term 5. Even n2 and n3 vote for it, \
-         although they have x=B and n5 does not. A voter compares only the last entries of the two \
-         logs, and the higher term wins.",
+        &[
+            "And so it happens: n1 fails, and n5 returns and wins term 5.",
+            "Even n2 and n3 vote for it. A voter compares only last entries, and the \
+             higher term wins.",
+        ],
     );
     s.lose(|_, _, _| false);
     s.until_current(&[N2, N3, N4, N5])?;
     s.expect(has(s, N2, 3) && matches!(s.outcome(pending), Some(Err(_))))?;
     s.say(
         "Figure 8 (d)",
-        "n5 overwrites index {i} with its own entry. x=B was on a majority, and is gone from every \
-         running node. Had n1 committed it, a write that clients could rely on would now be lost. \
-         As it is, no node applied it, and its client was only told “unknown”.",
+        &[
+            "n5 overwrites index {i}. x=B was on a majority, and is gone from every running node.",
+            "Had n1 committed it, an acknowledged write would be lost. But its client was only \
+             told “unknown”.",
+        ],
     );
     s.start(N1);
     s.run_for_ms(150);
     s.until_current(&[N1, N2, N3, N4, N5])?;
     s.say(
         "§5.4.2",
-        "n1 returns, and loses x=B as well. The paper's other ending, (e), did not happen here: \
-         had an entry of term 4 reached a majority, they would have refused n5 their votes, and \
-         x=B would have been safe. That is how n5 has just committed its old entry of term 3: \
-         together with one of term 5.",
+        &[
+            "n1 returns, and loses x=B as well.",
+            "In the paper's ending (e), an entry of term 4 reaches a majority. Then n5 cannot win.",
+            "n5 has just committed its entry of term 3 in that way: together with one of term 5.",
+        ],
     );
     Ok(())
 }
@@ -190,19 +216,14 @@ fn snapshot(s: &mut Stage) -> Result<(), Unmet> {
     let needed = s.last(N3).next();
     s.focus = Some(needed);
     s.crash(N3);
-    s.say(
-        "§7",
-        "n3 goes down. The next entry that it will need is {i}. In this story the nodes keep only \
-         a few entries in their logs.",
-    );
+    s.say("§7", &["n3 goes down. The next entry that it will need is {i}."]);
     s.run_for_ms(400);
     s.write(C1, "B")?;
     s.until_current(&[N1, N2])?;
     s.expect(s.raft(N1).log().first_index() <= needed)?;
     s.say(
         "§5.3",
-        "n1 and n2 are a majority, so writes go on. If n3 came back now, the leader would simply \
-         send it that entry.",
+        &["n1 and n2 are a majority, so writes go on. The leader could still send n3 that entry."],
     );
     let is_compacted =
         |s: &Stage| (N1..=N2).all(|node| needed.next() < s.raft(node).log().first_index());
@@ -215,24 +236,30 @@ fn snapshot(s: &mut Stage) -> Result<(), Unmet> {
     s.expect(is_compacted(s))?;
     s.say(
         "§7",
-        "A log cannot grow for ever. Each node, on its own, saves its applied state as a snapshot, \
-         and drops all but the newest of the entries that it covers. Entry {i} no longer exists \
-         anywhere.",
+        &[
+            "A log cannot grow for ever, so each node saves its applied state as a snapshot.",
+            "It then drops old entries, in this story very soon. Entry {i} no longer \
+             exists anywhere.",
+        ],
     );
     s.start(N3);
     s.until_at(N3, |raft| needed < raft.log().first_index())?;
     s.say(
         "§7, Figure 13",
-        "n3 returns. The leader cannot send entry {i}, so it offers its snapshot \
-         (InstallSnapshot). n3 fetches it, and replaces its state and its log. Its x jumps ahead \
-         without passing through the values in between.",
+        &[
+            "n3 returns. The leader cannot send entry {i}, so it offers its snapshot with \
+             InstallSnapshot.",
+            "n3 replaces its state and its log. Its x jumps ahead, and skips the \
+             values in between.",
+        ],
     );
+    s.focus = None;
     s.write(C1, "Z")?;
     s.until_current(&[N1, N2, N3])?;
     s.say(
         "§7",
-        "A snapshot records the index and term of its last entry, so AppendEntries can go on from \
-         there. n3 is an ordinary follower again.",
+        &["A snapshot records the index and term of its last entry, so AppendEntries can go on \
+             from there."],
     );
     Ok(())
 }
@@ -255,28 +282,39 @@ fn members(s: &mut Stage) -> Result<(), Unmet> {
     s.begin()?;
     s.say(
         "§6, dissertation §4.1",
-        "Three nodes vote, and the empty machine n4 is to replace n3. The paper changes members by \
-         joint consensus. kvraft uses the simpler way of the dissertation: it adds or removes one \
-         voter at a time.",
+        &[
+            "Three nodes vote, and the empty machine n4 is to replace n3.",
+            "The paper uses joint consensus. kvraft follows the dissertation, and changes one \
+             voter at a time.",
+        ],
     );
     s.until(|s| s.raft(N1).membership().members().count() == 4)?;
     s.focus = Some(s.last(N1));
     s.until_current(&[N1, N2, N3])?;
     s.say(
         "§6",
-        "The list of members is itself an entry of the log. Entry {i} adds n4, but without a vote: \
-         its log is empty, and counting it now could stall the cluster.",
+        &[
+            "The list of members is itself an entry of the log. Entry {i} adds n4, but \
+             without a vote.",
+            "The log of n4 is empty, so counting it now could stall the cluster.",
+        ],
     );
     s.until(|s| s.is_up(N4) && s.focus <= Some(s.last(N4)))?;
     s.expect(voters(s) == 3)?;
-    s.say("§6", "n4 starts, and the leader sends it the log. A majority is still two of three.");
+    s.say(
+        "§6",
+        &["n4 starts as a learner, and the leader sends it the log. A majority is still \
+             two of three."],
+    );
     s.until(|s| voters(s) == 4)?;
     s.focus = Some(s.raft(N1).membership_index());
     s.say(
         "dissertation §4.1",
-        "n4 has caught up, so entry {i} makes it a voter. A node uses a new list as soon as it has \
-         it, and for a moment they disagree. That is safe: any two of the old three and any three \
-         of the new four share a node, so there cannot be two leaders.",
+        &[
+            "n4 has caught up, so entry {i} makes it a voter.",
+            "A node uses a new list as soon as it has it, so for a moment the nodes disagree.",
+            "That is safe: any two of the old three and any three of the new four share a node.",
+        ],
     );
     s.until_current(&[N1, N2, N3, N4])?;
     let remove = MemberChange::Remove { name: "n3".into(), force: false };
@@ -285,16 +323,17 @@ fn members(s: &mut Stage) -> Result<(), Unmet> {
     s.focus = Some(s.raft(N1).membership_index());
     s.say(
         "dissertation §4.1",
-        "The next change may begin only when the last is committed. Entry {i} removes n3, and a \
-         majority is two of three again.",
+        &[
+            "The next change may begin only when the last is committed.",
+            "Entry {i} removes n3, and a majority is two of three again.",
+        ],
     );
     s.crash(N3);
     s.crash(N2);
     s.write(C1, "B")?;
     s.say(
         "§6",
-        "n3 can be switched off. Even if n2 fails as well, n1 and n4 are a majority, and commit a \
-         write.",
+        &["n3 can be switched off. Even without n2, n1 and n4 are a majority, and commit a write."],
     );
     Ok(())
 }

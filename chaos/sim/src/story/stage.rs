@@ -33,6 +33,8 @@ pub(super) struct Stage {
     pub(super) is_broken: bool,
     /// The log index that the captions are about. It replaces the placeholder `{i}` in their text.
     pub(super) focus: Option<Index>,
+    /// Whether the last answer to a client was wrong, which the next captions then point out.
+    pub(super) is_wrong: bool,
 }
 
 impl Deref for Stage {
@@ -63,7 +65,7 @@ impl Stage {
             Conditions { one_way_us: ONE_WAY_US..ONE_WAY_US + 1, ..Conditions::reliable() };
         let mut cluster = Cluster::stopped(seed, node_count, conditions, Limits::default());
         cluster.world.playback = Some(Box::default());
-        Stage { cluster, is_broken, focus: None }
+        Stage { cluster, is_broken, focus: None, is_wrong: false }
     }
 
     /// Forms the cluster under this leader, and adds two clients.
@@ -90,16 +92,20 @@ impl Stage {
         Ok(())
     }
 
-    /// Ends a step of the scripted demonstration with a caption. `source` is a section of the paper
-    /// or of the dissertation.
-    pub(super) fn say(&mut self, source: &'static str, text: &str) -> &mut Step {
+    /// Explains what has just happened, with one step for each caption. The picture stands still
+    /// between these steps. `source` is a section of the paper or of the dissertation.
+    pub(super) fn say(&mut self, source: &'static str, captions: &[&str]) {
         // Messages that were just sent get out of their node.
         self.run_for_us(ONE_WAY_US / 2);
-        let at_us = self.world.now_us - 1;
+        // The player tells steps apart by their times, so each gets a microsecond of its own.
+        let first_us = self.world.now_us - captions.len() as u64;
         let focus = self.focus.map(|index| index.0);
-        let text = text.replace("{i}", &focus.unwrap_or(0).to_string());
+        let is_wrong = self.is_wrong;
         let steps = &mut self.world.playback.as_mut().expect("it is recorded").steps;
-        steps.push_mut(Step { at_us, source, text, focus, is_wrong: false })
+        for (caption, at_us) in captions.iter().zip(first_us..) {
+            let text = caption.replace("{i}", &focus.unwrap_or(0).to_string());
+            steps.push(Step { at_us, source, text, focus, is_wrong });
+        }
     }
 
     #[track_caller]

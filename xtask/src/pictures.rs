@@ -1,0 +1,61 @@
+//! `cargo xtask pictures`: makes the pictures of the documentation that show the player of the
+//! stories. A headless Chromium runs the real player for them.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+
+use crate::{root, shell, target_dir, workspace};
+
+/// The animation in the README, which shows the first story.
+const ANIMATION: &str = "docs/testing/story.svg";
+/// The screenshot on the page about stories.
+const SCREENSHOT: &str = "docs/testing/story.png";
+/// The step of the screenshot, at which an entry is on a majority but is not committed.
+const SCREENSHOT_PAGE: &str = "figure-8.html#9";
+
+pub(crate) fn run() -> Result<()> {
+    if let Some(missing) = shell::missing_program("chromium") {
+        bail!("{missing}: install it with `apt install chromium`");
+    }
+    let chaos = workspace::build("dev", &["chaos"])?.join("chaos");
+    let dir = target_dir().join("stories");
+    shell::run(Command::new(chaos).args(["story", "all", "--out"]).arg(&dir))?;
+
+    let mut screenshot = chromium(&dir, SCREENSHOT_PAGE);
+    screenshot.arg(format!("--screenshot={}", root().join(SCREENSHOT).display()));
+    shell::run(screenshot.args(["--window-size=1366,722", "--hide-scrollbars"]))?;
+
+    std::fs::write(root().join(ANIMATION), film(&dir, "replication.html")?)
+        .with_context(|| format!("cannot write {ANIMATION}"))?;
+    println!("wrote {ANIMATION} and {SCREENSHOT}");
+    Ok(())
+}
+
+/// Returns an animated SVG image of a story, whose page is in `dir`.
+fn film(dir: &Path, page: &str) -> Result<String> {
+    let story = std::fs::read_to_string(dir.join(page))?;
+    let script = include_str!("pictures/film.js");
+    std::fs::write(dir.join("film.html"), format!("{story}<script>{script}</script>"))?;
+    let document = dir.join("filmed.html");
+    let mut browser = chromium(dir, "film.html");
+    browser.args(["--window-size=1366,860", "--dump-dom"]);
+    shell::run(browser.stdout(std::fs::File::create(&document)?))?;
+    let text = std::fs::read_to_string(&document)?;
+    let image = text.find("<svg xmlns=").zip(text.rfind("</svg>"));
+    let (start, end) = image.with_context(|| {
+        format!("film.js has failed: open {} to see why", dir.join("film.html").display())
+    })?;
+    Ok(format!("{}</svg>\n", &text[start..end]))
+}
+
+/// Returns a command that opens a page of `dir` in a headless Chromium.
+fn chromium(dir: &Path, page: &str) -> Command {
+    let mut chromium = Command::new("chromium");
+    // Its sandbox refuses to run as root, and the pages are our own.
+    chromium.args(["--headless", "--no-sandbox", "--disable-gpu", "--log-level=3"]);
+    chromium.arg(format!("--user-data-dir={}", dir.join("profile").display()));
+    chromium.arg(format!("file://{}/{page}", dir.display()));
+    chromium
+}
