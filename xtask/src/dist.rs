@@ -38,7 +38,10 @@ pub(crate) fn run(
     if quick {
         pack_deb(architecture, &files, &to, "-Znone")?;
     } else {
-        collect_licences(architecture, &files.join("usr/share/doc/kvraft"))?;
+        let doc = files.join("usr/share/doc/kvraft");
+        let mut chaos = architecture.command(&files.join("usr/bin/chaos"));
+        shell::run(chaos.args(["story", "all", "--out"]).arg(doc.join("stories")))?;
+        collect_licences(architecture, &doc)?;
         pack_tarball(architecture, &files, &to)?;
         pack_deb(architecture, &files, &to, "-Zxz")?;
         write_checksums(&to)?;
@@ -280,14 +283,18 @@ END
     }
 
     #[test]
-    fn packages_have_checksums_licences_and_no_debug_information() {
-        if host::lacks("dpkg", "packages_have_checksums_licences_and_no_debug_information") {
+    fn packages_have_checksums_licences_stories_and_no_debug_information() {
+        if host::lacks("dpkg", "packages_have_checksums_licences_stories_and_no_debug_information")
+        {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
         let sh = |script| shell::run(Command::new("sh").args(["-ec", script]).current_dir(&dir));
-        // Like our programs, this one makes the folder for zsh when it is asked for its pages.
+        // Like our programs, this one makes the folder for zsh when it is asked for its pages,
+        // and an index when it is asked for all stories.
         let make_programs = r#"echo 'int main(int count, char **args) {
+                if (count == 5) execlp("sh", "sh", "-c",
+                    "mkdir \"$0\"; touch \"$0\"/index.html", args[4], NULL);
                 return count == 3 && execlp("sh", "sh", "-c",
                     "mkdir -p \"$0\"/zsh/site-functions", args[2], NULL);
             }' | cc -g -include unistd.h -x c -o kvnode -
@@ -300,6 +307,7 @@ END
                 $prefix/bin/kvnode
                 if grep debug_info $prefix/bin/*; then exit 1; fi
                 grep -q 'Microsoft Corporation' $prefix/share/doc/kvraft/LICENSES-LIBRARIES
+                test -f $prefix/share/doc/kvraft/stories/index.html
             done";
         sh(check).unwrap();
     }
