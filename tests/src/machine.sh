@@ -34,5 +34,5 @@ pivot_root . mnt
 umount -l /mnt
 rm -f /etc/kvcli.toml ~/.config/kvcli.toml
 ip link set lo up
-export container=kvraft-machine SYSTEMD_UNIT_PATH=/run/units:/etc/systemd/system:/usr/lib/systemd/system
+export container=kvraft-machine SYSTEMD_UNIT_PATH=/run/units:/etc/systemd/system:/run/systemd/system:/usr/lib/systemd/system
 exec /lib/systemd/systemd --system --unit=machine.target --show-status=no --log-target=console --log-level=warning

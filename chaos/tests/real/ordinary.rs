@@ -73,6 +73,9 @@ impl UnprivilegedUser {
 
 impl Drop for UnprivilegedUser {
     fn drop(&mut self) {
+        if !self.dir.path().join("chaos-run").exists() {
+            return;
+        }
         let cleaned = self.run(&["clean", "--force"]);
         if !std::thread::panicking() {
             cleaned.expect_code(0);
