@@ -11,6 +11,7 @@
 pub(crate) mod faults; // the faults of this host, and their deadlines
 pub(crate) mod firewall; // rules for iptables
 pub(crate) mod node; // the process of the node
+pub(crate) mod sockets; // its listeners and connections
 
 use std::io::{self, BufRead as _, Write as _};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
@@ -54,15 +55,17 @@ pub(crate) enum Request {
     Release,
     /// Describe the node's process and faults: [`Inspection`].
     Inspect,
-    /// List the inodes of the sockets that the node has open: `Vec<u64>`.
-    Sockets,
+    /// List the addresses from which clients are connected to the node: `Vec<SocketAddr>`.
+    Clients,
     /// Find the routes to these addresses, each `HOST:PORT`: `Vec<Vec<Route>>`.
     Routes(Vec<String>),
     /// Make this host's part of a fault: [`Report`].
     Begin(Part),
-    /// Undo the part with this token, unless it is over: `Option<Report>`. Its report is kept for
-    /// the command that has injected it, until that command sets `forget`.
-    End { token: u64, forget: bool },
+    /// Undo the part with this token, unless it is over: `Option<Report>`.
+    End { token: u64 },
+    /// Note that the healing of that part has been verified. Its report is kept for the command
+    /// that has injected the fault, unless that command sets `forget`.
+    Close { token: u64, forget: bool },
 }
 
 /// The state of a node on its host.
@@ -89,6 +92,8 @@ struct Agent {
 
 /// Answers the requests on standard input until the controller is gone.
 pub(crate) fn serve() -> Result<Exit, Failure> {
+    // A login script may have printed half a line.
+    writeln!(io::stdout())?;
     let (sender, lines) = mpsc::channel();
     std::thread::spawn(move || {
         io::stdin().lock().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
@@ -123,7 +128,7 @@ impl Agent {
                 env!("CARGO_PKG_VERSION")
             ))
         })?;
-        let faults = Faults::of_node(&greeting.name)?;
+        let faults = Faults::of_node(&greeting)?;
         Ok(Agent { greeting, faults, claim: None })
     }
 
@@ -140,14 +145,18 @@ impl Agent {
                 Value::Null
             }
             Request::Inspect => {
-                json!(Inspection { process: locator.describe(), faults: self.faults.reports()? })
+                json!(Inspection {
+                    process: locator.describe(),
+                    faults: self.faults.reports(locator.find().map(|it| it.listener))
+                })
             }
-            Request::Sockets => json!(locator.find().map(node::sockets_of).unwrap_or_default()),
+            Request::Clients => json!(locator.clients()),
             Request::Routes(addresses) => {
                 json!(Vec::from_iter(addresses.iter().map(|address| routes_to(address))))
             }
             Request::Begin(part) => json!(self.faults.begin(part, &self.greeting)?),
-            Request::End { token, forget } => json!(self.faults.end(token, forget)?),
+            Request::End { token } => json!(self.faults.end(token, &self.greeting.start)?),
+            Request::Close { token, forget } => json!(self.faults.close(token, forget)?),
         })
     }
 }

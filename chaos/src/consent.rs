@@ -37,10 +37,10 @@ impl Consent {
         write!(out, "Type yes to go ahead: ")?;
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
-        if answer.trim() == "yes" {
+        if ["y", "yes"].contains(&answer.trim()) {
             Ok(())
         } else {
-            Err(Exit::Usage.with_message("nothing was done"))
+            Err(Exit::Usage.with_message("nothing was done, because the answer was not yes"))
         }
     }
 }

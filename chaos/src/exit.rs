@@ -78,7 +78,8 @@ impl Failure {
     /// Combines failures into one with the exit code of the first, or `None` if there are none.
     pub(crate) fn of_all(failures: Vec<Failure>) -> Option<Failure> {
         let first = failures.first()?.exit;
-        let words: Vec<String> = failures.iter().map(Failure::to_string).collect();
+        let mut words: Vec<String> = failures.iter().map(Failure::to_string).collect();
+        words.dedup();
         Some(first.with_message(words.join("; ")))
     }
 }

@@ -4,11 +4,24 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::sys::signal::{SigSet, Signal};
+
 use crate::exit::{Exit, Failure};
 
 /// A shared flag that is set when the process gets Ctrl-C or SIGTERM.
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt(Arc<AtomicBool>);
+
+/// Keeps SIGHUP without effect if it is ignored, as under `nohup`. The handler of [`Interrupt`]
+/// would catch it otherwise. Call this before the first thread starts.
+pub(crate) fn respect_nohup() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // The lowest bit of the mask stands for SIGHUP.
+    if ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0) & 1 == 1 {
+        let _ = SigSet::from(Signal::SIGHUP).thread_block(); // it only fails for a wrong argument
+    }
+}
 
 impl Interrupt {
     /// Installs the handler: a signal sets the flag, a second one ends the process at once. Starts
@@ -27,5 +40,15 @@ impl Interrupt {
 
     pub(crate) fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
+    }
+
+    /// Fails with `Exit::Interrupted` if a signal has come during a run.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if self.is_requested() {
+            return Err(Exit::Interrupted.with_message(
+                "interrupted; all faults are healed, and history.jsonl has the recording so far",
+            ));
+        }
+        Ok(())
     }
 }

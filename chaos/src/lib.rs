@@ -30,6 +30,7 @@ use exit::{Exit, Failure};
 /// Runs the `chaos` command that the process's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
     cli::exit_70_on_panic(print_error);
+    interrupt::respect_nohup();
     if let Some(exit) = cli::write_pages_if_asked(Cli::command, Exit::Usage as u8) {
         return exit;
     }

@@ -180,10 +180,10 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     let sizes = Sizes::start(scenario.max_bytes, &options.contact)?;
     let observer = Observer::start(cluster.monitor().clone(), start)?;
     let clients = Clients::start(&options)?;
-    let mut execution = Execution::new(cluster, start, steps, &scenario, sizes);
+    let mut execution = Execution::new(cluster, start, steps, &scenario, sizes, &interrupt);
 
     let began = Instant::now();
-    let faulty = execution.inject_plan(&scenario, &clients, &observer, &interrupt, &mut artifacts);
+    let faulty = execution.inject_plan(&scenario, &clients, &observer, &mut artifacts);
     // Also after an error the faults are healed and the records are kept.
     let healed = execution.heal_all().and_then(|()| execution.settle(&clients, &mut artifacts));
     let periods = execution.periods_with_majority(&scenario, began);
@@ -193,22 +193,26 @@ pub(crate) fn run(args: &RunArgs) -> Result<Exit, Failure> {
     artifacts.flush()?;
     std::fs::write(artifacts.dir().join(REPLAY), scenario.to_file(&execution.happened))
         .map_err(cannot)?;
-    if faulty.as_ref().is_err_and(|failure| failure.exit == Exit::Interrupted) {
-        execution.stop_interrupted(&mut artifacts)?;
-        artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
-        write_report(artifacts.dir(), &execution.ops, None)?;
-        return faulty.map(|()| Exit::Interrupted);
+
+    if interrupt.is_requested() {
+        return execution.stop_interrupted(observer, &mut artifacts);
     }
 
-    let mut found = Findings::default();
+    let is_cut_short = scenario.scope.is_deployed && faulty.is_err();
+    let mut found = Findings { is_cut_short, ..Findings::default() };
     found.late(faulty)?;
-    let is_healthy = execution.judge_health(healed, &mut found)?;
+    let is_healthy = execution.judge_health(healed, &mut found)? && !found.is_cut_short;
     // Counted now, because the final restart brings another leader.
     let leader_count = observer.count();
     execution.sizes.judge(&mut found, &mut execution.coverage);
     execution.judge_workload(&options, &events, &artifacts, &mut found).map_err(cannot)?;
     let restart = Restart::of(&scenario, &execution.steps);
-    execution.check_durability(&options, restart, is_healthy, &mut artifacts, &mut found)?;
+    let checked =
+        execution.check_durability(&options, restart, is_healthy, &mut artifacts, &mut found);
+    if interrupt.is_requested() {
+        return execution.stop_interrupted(observer, &mut artifacts);
+    }
+    checked?;
     found.late(own_keys.as_mut().map_or(Ok(()), Prefix::remove))?;
     artifacts.lines("leaders.jsonl", &observer.stop()).map_err(cannot)?;
     found.late(execution.cluster.stop())?;
@@ -452,6 +456,7 @@ struct Execution {
     has_versions: bool,
     /// Whether chaos only watches a deployed cluster, which others may break or upgrade meanwhile.
     is_bystander: bool,
+    interrupt: Interrupt,
     sizes: Sizes,
     ops: Vec<Op>,
     /// The number of finished operations, for the status line.
@@ -483,6 +488,7 @@ impl Execution {
         steps: Vec<Step>,
         scenario: &Scenario,
         sizes: Sizes,
+        interrupt: &Interrupt,
     ) -> Execution {
         let outcomes = vec![Outcome::NotBegun; steps.len()];
         let is_deployed = scenario.scope.is_deployed;
@@ -497,6 +503,7 @@ impl Execution {
         }
         Execution {
             has_versions: !has_hidden_ends && !steps.iter().any(Step::recovers),
+            interrupt: interrupt.clone(),
             is_bystander: is_deployed && steps.is_empty(),
             cluster,
             steps,
@@ -519,7 +526,6 @@ impl Execution {
         scenario: &Scenario,
         clients: &Clients,
         observer: &Observer,
-        interrupt: &Interrupt,
         artifacts: &mut Artifacts,
     ) -> Result<(), Failure> {
         let began = Instant::now();
@@ -529,15 +535,12 @@ impl Execution {
         while began.elapsed() < scenario.time
             || self.active.iter().any(|it| it.end <= scenario.time)
         {
-            if interrupt.is_requested() {
-                status_line.clear();
-                return Err(Exit::Interrupted.with_message(
-                    "interrupted; all faults are healed, and history.jsonl has the recording so \
-                     far",
-                ));
-            }
+            self.interrupt.check().inspect_err(|_| status_line.clear())?;
             self.cluster.turn()?;
-            self.heal_due()?;
+            if self.active.iter().any(|running| running.until <= Instant::now()) {
+                status_line.clear();
+                self.heal_due()?;
+            }
             while let Some((number, step)) = due.next_if(|(_, step)| {
                 step.at <= began.elapsed() && !comes_too_early(step, &self.active)
             }) {
@@ -671,15 +674,23 @@ impl Execution {
         )
     }
 
-    /// Stops the nodes of an interrupted run, and fails if their traces of applied writes show a
-    /// violation.
-    fn stop_interrupted(&mut self, artifacts: &mut Artifacts) -> Result<(), Failure> {
+    /// Stops the nodes of an interrupted run, and writes its report. It fails with
+    /// `Exit::Interrupted`, unless the traces of applied writes show a violation.
+    fn stop_interrupted(
+        &mut self,
+        observer: Observer,
+        artifacts: &mut Artifacts,
+    ) -> Result<Exit, Failure> {
         // Without the positions of unknown writes, `chaos check` may give up on this recording.
         self.cluster.stop()?;
         if let Some(violation) = self.place(artifacts)?.first() {
             return Err(Exit::Violation.with_message(violation));
         }
-        Ok(())
+        artifacts.flush()?;
+        let written = artifacts.lines("leaders.jsonl", &observer.stop());
+        written.map_err(|error| artifacts::cannot_write(artifacts.dir(), &error))?;
+        write_report(artifacts.dir(), &self.ops, None)?;
+        self.interrupt.check().map(|()| Exit::Interrupted)
     }
 
     /// Runs the checker of leases, locks or watches if the workload has one, adds its problems to
@@ -734,8 +745,8 @@ impl Execution {
             };
             self.keep(writes, artifacts)?;
         }
-        let mut is_healthy =
-            is_healthy && found.late(restart.perform(&mut self.cluster))?.is_some();
+        let mut is_healthy = is_healthy
+            && found.late(restart.perform(&mut self.cluster, &self.interrupt))?.is_some();
         let mut final_ops = Vec::new();
         if let Some(programs) = &options.programs {
             final_ops = programs.read_all(&self.ops, CONVERGE_MAX, found);

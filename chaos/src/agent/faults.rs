@@ -7,6 +7,7 @@
 
 use std::fs::DirBuilder;
 use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -34,6 +35,8 @@ const CLAIM_WAIT: Duration = Duration::from_secs(3);
 const UNDO_WAIT: Duration = Duration::from_secs(320);
 /// How long the record of an ended fault is kept for the command that has injected it.
 const KEEP_MS: u64 = 600_000;
+/// How long after its deadline a fault counts as having lost its guard.
+const OVERDUE_MS: u64 = 1000;
 /// The interval at which a guard reads its record.
 const GUARD_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a guard tries to undo its fault, and the pause between two attempts.
@@ -92,9 +95,16 @@ struct Record {
     /// The random number in the comments of the firewall rules. The token would not do, because
     /// nodes that share a host have one firewall for their parts.
     tag: u64,
+    /// The address on which the node listened for clients. It tells the node from one of another
+    /// cluster that has the same name and port on this host.
+    listener: Option<SocketAddr>,
     began_ms: u64,
+    /// Whether an attempt to undo the part has failed.
+    has_failed: bool,
     /// The time at which the part was undone, and its last report.
     ended: Option<(u64, Report)>,
+    /// Whether a controller has seen the node answer afterwards.
+    is_closed: bool,
 }
 
 /// The faults of one node.
@@ -103,15 +113,21 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn of_node(name: &str) -> Result<Faults, Failure> {
+    /// Opens the faults of a node. It also does the work of guards that have been killed.
+    pub(super) fn of_node(node: &Greeting) -> Result<Faults, Failure> {
         check_root()?;
-        wire::address::parse_name(name).map_err(|why| Exit::Usage.with_message(why))?;
-        let dir = Path::new(ROOT).join(name);
+        let name =
+            wire::address::parse_name(&node.name).map_err(|why| Exit::Usage.with_message(why))?;
+        let dir = Path::new(ROOT).join(format!("{name}:{}", node.locator.port));
         DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(cannot_use(&dir))?;
         let faults = Faults { dir };
         for (dir, record) in faults.records() {
-            if record.ended.is_some_and(|(ended_ms, _)| ended_ms + KEEP_MS < uptime_ms()) {
-                forget(&dir);
+            let is_overdue = record.deadline_ms().saturating_add(OVERDUE_MS) < uptime_ms();
+            match record.ended {
+                Some((ended_ms, _)) if ended_ms + KEEP_MS < uptime_ms() => forget(&dir),
+                // If that fails, the fault is still reported as active.
+                None if is_overdue && !record.has_failed => drop(end(&dir, &[], |_| true)),
+                _ => {}
             }
         }
         Ok(faults)
@@ -130,15 +146,19 @@ impl Faults {
         lock.ok_or_else(|| Exit::Inconclusive.with_message(why))
     }
 
-    pub(crate) fn reports(&self) -> Result<Vec<Report>, Failure> {
-        self.records().map(|(_, record)| record.report()).collect()
+    /// Returns the reports of the faults, except those of a node with another `listener`.
+    pub(crate) fn reports(&self, listener: Option<SocketAddr>) -> Vec<Report> {
+        let is_ours = |record: &Record| record.listener.zip(listener).is_none_or(|(a, b)| a == b);
+        let records = self.records().map(|(_, record)| record).filter(is_ours);
+        records.map(|record| record.report()).collect()
     }
 
     /// Makes this host's part of a fault. After an error, `end` undoes what was done.
     pub(super) fn begin(&self, part: Part, node: &Greeting) -> Result<Report, Failure> {
+        let found = node.locator.find();
         let victim = match part.change {
             HostChange::Rules(_) => None,
-            HostChange::Kill | HostChange::Pause => Some(Victim::find(&node.locator, &node.start)?),
+            HostChange::Kill | HostChange::Pause => Some(Victim::new(found, &node.start)?),
         };
         let mut warning = None;
         match (&part.change, &victim) {
@@ -151,8 +171,16 @@ impl Faults {
         let dir = self.dir_of(part.token);
         std::fs::create_dir(&dir).map_err(cannot_use(&dir))?;
         let _lock = lock_fault(&dir)?;
-        let mut record =
-            Record { part, victim, tag: fastrand::u64(..), began_ms: uptime_ms(), ended: None };
+        let mut record = Record {
+            part,
+            victim,
+            tag: fastrand::u64(..),
+            listener: found.map(|found| found.listener),
+            began_ms: uptime_ms(),
+            has_failed: false,
+            ended: None,
+            is_closed: false,
+        };
         record.write(&dir)?;
         start_guard(&dir)?;
         record.began_ms = uptime_ms();
@@ -167,14 +195,23 @@ impl Faults {
     }
 
     /// Undoes this host's part of a fault, unless it is over, and returns its report. Returns
-    /// `None` if the host knows no such fault.
-    pub(crate) fn end(&self, token: u64, forgets: bool) -> Result<Option<Report>, Failure> {
+    /// `None` if the host knows no such fault. Unless `start` is empty, it replaces the command that
+    /// starts the node, which the user may have corrected meanwhile.
+    pub(crate) fn end(&self, token: u64, start: &[String]) -> Result<Option<Report>, Failure> {
+        end(&self.dir_of(token), start, |_| true)
+    }
+
+    /// Notes that a fault is over for good, and removes its record if it is no longer needed.
+    pub(super) fn close(&self, token: u64, forgets: bool) -> Result<(), Failure> {
         let dir = self.dir_of(token);
-        let report = end(&dir, |_| true)?;
+        let lock = lock_fault(&dir);
+        let Some(record) = Record::read(&dir) else { return Ok(()) };
+        let _lock = lock?;
+        Record { is_closed: true, ..record }.write(&dir)?;
         if forgets {
             forget(&dir);
         }
-        Ok(report)
+        Ok(())
     }
 
     fn dir_of(&self, token: u64) -> PathBuf {
@@ -200,8 +237,20 @@ impl Record {
         write().map_err(cannot_use(dir))
     }
 
+    fn deadline_ms(&self) -> u64 {
+        self.began_ms.saturating_add(self.part.lasts_ms)
+    }
+
     fn left_ms(&self) -> u64 {
-        self.began_ms.saturating_add(self.part.lasts_ms).saturating_sub(uptime_ms())
+        self.deadline_ms().saturating_sub(uptime_ms())
+    }
+
+    /// Returns the last report, if the part is over. It is not over if the node was started, but has
+    /// exited again before anybody saw it answer.
+    fn last_report(&self) -> Option<Report> {
+        let is_down = |victim: &Victim| victim.successor().is_none();
+        let has_relapsed = || !self.is_closed && self.victim.as_ref().is_some_and(is_down);
+        self.ended.as_ref().filter(|_| !has_relapsed()).map(|(_, report)| report.clone())
     }
 
     /// Returns the time from the beginning of the fault to `moment_ms`, but at least 1.
@@ -209,9 +258,9 @@ impl Record {
         moment_ms.saturating_sub(self.began_ms).max(1)
     }
 
-    fn report(&self) -> Result<Report, Failure> {
-        if let Some((_, report)) = &self.ended {
-            return Ok(report.clone());
+    fn report(&self) -> Report {
+        if let Some(report) = self.last_report() {
+            return report;
         }
         let age_ms = self.lasted_ms(uptime_ms());
         let mut report = Report {
@@ -223,7 +272,10 @@ impl Record {
         };
         match (&self.part.change, &self.victim) {
             (HostChange::Rules(rules), _) => {
-                report.packets = firewall::packets(self.tag, rules)?;
+                match firewall::packets(self.tag, rules) {
+                    Ok(packets) => report.packets = packets,
+                    Err(failure) => report.warning = Some(failure.to_string()),
+                }
                 report.effect = firewall::effect(rules, &report.packets);
             }
             (HostChange::Kill, Some(victim)) if victim.has_ended() => {
@@ -234,16 +286,17 @@ impl Record {
             }
             _ => {}
         }
-        Ok(report)
+        report
     }
 
     /// Undoes the change, and returns the last report.
     fn undo(&self) -> Result<Report, Failure> {
-        let mut report = Report { left_ms: None, ..self.report()? };
+        let mut report = Report { left_ms: None, ..self.report() };
         if let HostChange::Rules(rules) = &self.part.change {
             firewall::remove(self.tag, rules)?;
-            let was_flushed = report.packets.contains(&None);
-            report.warning = was_flushed.then(|| "its firewall no longer had the rules".into());
+            if report.packets.contains(&None) {
+                report.warning = Some("its firewall no longer had the rules".into());
+            }
         }
         let Some(victim) = &self.victim else { return Ok(report) };
         let is_kill = matches!(self.part.change, HostChange::Kill);
@@ -268,16 +321,29 @@ impl Record {
 }
 
 /// Undoes the fault in `dir` if `is_due` says so, and returns its report if it is over.
-fn end(dir: &Path, is_due: impl Fn(&Record) -> bool) -> Result<Option<Report>, Failure> {
+fn end(
+    dir: &Path,
+    start: &[String],
+    is_due: impl Fn(&Record) -> bool,
+) -> Result<Option<Report>, Failure> {
     let lock = lock_fault(dir);
     // Another process may have removed the directory meanwhile.
     let Some(mut record) = Record::read(dir) else { return Ok(None) };
     let _lock = lock?;
-    if record.ended.is_none() && is_due(&record) {
-        record.ended = Some((uptime_ms(), record.undo()?));
-        record.write(dir)?;
+    if let Some(report) = record.last_report() {
+        return Ok(Some(report));
     }
-    Ok(record.ended.map(|(_, report)| report))
+    if !is_due(&record) {
+        return Ok(None);
+    }
+    if let Some(victim) = record.victim.as_mut().filter(|_| !start.is_empty()) {
+        victim.start = start.to_vec();
+    }
+    let undone = record.undo();
+    record.has_failed = undone.is_err();
+    record.ended = undone.as_ref().ok().map(|report| (uptime_ms(), report.clone()));
+    record.write(dir)?;
+    undone.map(Some)
 }
 
 fn forget(dir: &Path) {
@@ -320,7 +386,7 @@ pub(crate) fn guard(dir: &Path) -> Result<Exit, Failure> {
     while let Some(record) = Record::read(dir).filter(|record| record.ended.is_none()) {
         let mut pause = GUARD_INTERVAL.min(Duration::from_millis(record.left_ms()));
         if is_due(&record)
-            && let Err(failure) = end(dir, is_due)
+            && let Err(failure) = end(dir, &[], is_due)
         {
             attempts += 1;
             if attempts == GUARD_ATTEMPTS {

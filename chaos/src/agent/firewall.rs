@@ -55,9 +55,9 @@ impl Rule {
         if self.from.is_ipv4() { "iptables" } else { "ip6tables" }
     }
 
-    /// Returns the line with which `iptables-restore` puts the rule before all others.
-    fn line(&self, comment: &str) -> String {
-        let mut line = format!("-I {} -p tcp", self.chain);
+    /// Returns the chain and the arguments of the rule, as `iptables-restore` takes them.
+    fn words(&self, comment: &str) -> String {
+        let mut line = format!("{} -p tcp", self.chain);
         for (flag, address) in [("-s", self.from), ("-d", self.to)] {
             if !address.is_unspecified() {
                 let _ = write!(line, " {flag} {address}");
@@ -76,18 +76,20 @@ impl Rule {
             // The resets themselves must pass the rule for the opposite direction.
             Action::Reset => " ! --tcp-flags RST RST -j REJECT --reject-with tcp-reset".into(),
         };
-        format!("{line} -m comment --comment {comment} -m tcp {port}{action}\n")
+        format!("{line} -m comment --comment {comment} -m tcp {port}{action}")
     }
 }
 
-/// Adds the rules of the fault with this tag.
+/// Adds the rules of the fault with this tag before all others, if they could be found again.
 pub(super) fn add(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
     let mut batches = BTreeMap::<_, String>::new();
     for (number, rule) in rules.iter().enumerate() {
-        let line = rule.line(&format!("{}{number}", mark(tag)));
+        let line = format!("-I {}\n", rule.words(&format!("{}{number}", mark(tag))));
         batches.entry(rule.program()).or_default().push_str(&line);
     }
-    let added = batches.iter().try_for_each(|(program, lines)| apply(program, lines));
+    let add =
+        |(program, lines): (&&str, &String)| list(program, tag).and_then(|_| apply(program, lines));
+    let added = batches.iter().try_for_each(add);
     added.map_err(|failure| Exit::Unsupported.with_message(failure))
 }
 
@@ -108,13 +110,31 @@ pub(super) fn packets(tag: u64, rules: &[Rule]) -> Result<Vec<Option<u64>>, Fail
 /// Removes those of a fault's rules that are in the firewall, and checks that none is left.
 pub(super) fn remove(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
     for program in programs_of(rules) {
-        let listed = list(program, tag)?;
+        let Ok(listed) = list(program, tag) else {
+            return remove_unlisted(tag, rules);
+        };
         let lines = String::from_iter(listed.iter().map(|listed| format!("-D {}\n", listed.rule)));
         if !lines.is_empty() {
             apply(program, &lines)?;
         }
         if let Some(left) = list(program, tag)?.first() {
             return Err(Exit::Io.with_message(format!("this rule is still there: {}", left.rule)));
+        }
+    }
+    Ok(())
+}
+
+/// Removes a fault's rules from a firewall that cannot be listed. That may have happened after they
+/// were added, or it may be the reason why they were not.
+fn remove_unlisted(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
+    for (number, rule) in rules.iter().enumerate() {
+        let words = rule.words(&format!("{}{number}", mark(tag)));
+        let args = |action| ["--wait", "10", action].into_iter().chain(words.split(' '));
+        match programs::run(rule.program(), args("-D"), "") {
+            Err(error) if !error.to_string().contains("matching rule") => {
+                return Err(failed(error));
+            }
+            _ => {}
         }
     }
     Ok(())
@@ -165,6 +185,12 @@ struct Listed {
 
 fn list(program: &str, tag: u64) -> Result<Vec<Listed>, Failure> {
     let output = programs::run(&format!("{program}-save"), ["--counters"], "").map_err(failed)?;
+    if output.contains("`filter' is incompatible") {
+        return Err(Exit::Unsupported.with_message(format!(
+            "{program} cannot list the table `filter`, because nft has put rules there: move those \
+             to a table of another name or of the family inet"
+        )));
+    }
     Ok(output.lines().filter_map(|line| parse(line, &mark(tag))).collect())
 }
 
@@ -208,7 +234,7 @@ mod tests {
             action: Action::Drop,
         };
         let expected =
-            "-I INPUT -p tcp -d 10.0.0.2 -m comment --comment x -m tcp --dport 7117 -j DROP\n";
-        assert_eq!(rule.line("x"), expected);
+            "INPUT -p tcp -d 10.0.0.2 -m comment --comment x -m tcp --dport 7117 -j DROP";
+        assert_eq!(rule.words("x"), expected);
     }
 }

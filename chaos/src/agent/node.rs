@@ -3,10 +3,9 @@
 //! The node is the `kvnode` that listens on its port for clients. That needs no pid file, which
 //! could be stale, and no name of a unit, which could be another node's.
 
-use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,6 +14,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
+use super::sockets;
 use crate::exit::{Exit, Failure};
 use crate::host::programs;
 use crate::process::Process;
@@ -58,12 +58,15 @@ pub(crate) struct NodeProcess {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Victim {
     process: Process,
-    locator: Locator,
+    /// The address on which the node listens for clients, by which its next process is found.
+    listener: SocketAddr,
     unit: Option<String>,
     /// The command that starts the node instead of the unit, if it is not empty.
-    start: Vec<String>,
+    pub(super) start: Vec<String>,
     /// The working directory of the process, in which that command runs.
     directory: PathBuf,
+    /// The file to which the process writes its log, and so will the next one.
+    log: Option<PathBuf>,
     /// The ids of the user and the group of the process.
     owner: [u32; 2],
 }
@@ -78,30 +81,33 @@ pub(super) enum Revived {
     Replaced(Process),
 }
 
+/// A `kvnode` with one of the addresses on which it listens.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Listening {
+    process: Process,
+    pub(super) listener: SocketAddr,
+}
+
 impl Locator {
     /// Returns the node's process, or `None` if it does not run.
-    pub(super) fn find(&self) -> Option<Process> {
-        let listening = listening();
+    pub(super) fn find(&self) -> Option<Listening> {
         let mut found = Vec::new();
-        for process in kvnodes() {
-            let listeners = listeners_of(process, &listening);
-            for listener in listeners.iter().filter(|listener| listener.port() == self.port) {
-                let address = listener.ip();
-                if address.is_unspecified() || self.own.contains(&address) {
-                    return Some(process);
-                }
-                // Clients may reach it through a translated address.
-                if !self.others.contains(&address) {
-                    found.push(process);
-                }
+        for node in kvnodes().filter(|node| node.listener.port() == self.port) {
+            let address = node.listener.ip();
+            if address.is_unspecified() || self.own.contains(&address) {
+                return Some(node);
+            }
+            // Clients may reach it through a translated address.
+            if !self.others.contains(&address) {
+                found.push(node);
             }
         }
         if let [only] = found[..] { Some(only) } else { None }
     }
 
     pub(super) fn describe(&self) -> Option<NodeProcess> {
-        let process = self.find()?;
-        let listeners = listeners_of(process, &listening());
+        let process = self.find()?.process;
+        let listeners = sockets::listeners(process.pid);
         Some(NodeProcess {
             process,
             is_paused: process.is_stopped(),
@@ -109,22 +115,32 @@ impl Locator {
             listeners,
         })
     }
+
+    /// Returns the addresses from which clients are connected to the node, or `None` if it does not
+    /// run.
+    pub(super) fn clients(&self) -> Option<Vec<SocketAddr>> {
+        let sockets = sockets::of_process(self.find()?.process.pid);
+        let of_clients = sockets.iter().filter(|socket| socket.local.port() == self.port);
+        Some(of_clients.filter_map(|socket| socket.remote).collect())
+    }
 }
 
 impl Victim {
-    /// Finds the node, which must be running. `start` is the command that starts it, if any.
-    pub(super) fn find(locator: &Locator, start: &[String]) -> Result<Victim, Failure> {
-        let process = locator.find().ok_or_else(not_running)?;
+    /// Describes a node, which must be running. `start` is the command that starts it, if any.
+    pub(super) fn new(node: Option<Listening>, start: &[String]) -> Result<Victim, Failure> {
+        let Listening { process, listener } = node.ok_or_else(not_running)?;
         if process.is_stopped() {
             return Err(Exit::Inconclusive.with_message("something else has paused the node"));
         }
+        let log = std::fs::read_link(format!("/proc/{}/fd/2", process.pid));
         let directory = std::fs::read_link(format!("/proc/{}/cwd", process.pid));
         let owner =
             std::fs::metadata(format!("/proc/{}", process.pid)).map_err(|_| not_running())?;
         Ok(Victim {
             owner: [owner.uid(), owner.gid()],
             process,
-            locator: locator.clone(),
+            listener,
+            log: log.ok().filter(|log| log.is_file()),
             unit: unit_of(process),
             start: start.to_vec(),
             directory: directory.ok().filter(|it| it.is_dir()).unwrap_or_else(|| "/".into()),
@@ -145,7 +161,8 @@ impl Victim {
             return Err(not_running());
         }
         if let Some(unit) = &self.unit {
-            systemctl(&["stop", "--", unit])?;
+            // Services that require the node must go on, as they do after a crash.
+            systemctl(&["stop", "--job-mode=ignore-dependencies", "--", unit])?;
         }
         wait_after_signal("end", || self.process.has_ended())
     }
@@ -158,14 +175,15 @@ impl Victim {
         wait_after_signal("stop", || self.process.is_stopped())
     }
 
-    /// Returns a warning if the watchdog of systemd would end a pause of this length.
+    /// Returns a warning if the watchdog of systemd may end a pause of this length. Up to half of
+    /// its time may have passed before the pause.
     pub(super) fn watchdog_warning(&self, lasts: Duration) -> Option<String> {
         let unit = self.unit.as_ref()?;
         let limit = property(unit, "WatchdogUSec")?;
-        let is_shorter = |limit: Duration| !limit.is_zero() && limit <= lasts;
+        let is_shorter = |limit: Duration| !limit.is_zero() && limit / 2 <= lasts;
         humantime::parse_duration(&limit).is_ok_and(is_shorter).then(|| {
             format!(
-                "systemd restarts a node that hangs for {limit}, which ends this pause. To turn that \
+                "systemd restarts a node that hangs for {limit}, which can end this pause. To turn that \
                  off, run this on its host: {WATCHDOG_OFF} {}",
                 cli::words::quote(unit.as_bytes())
             )
@@ -180,6 +198,11 @@ impl Victim {
         self.process.has_ended()
     }
 
+    /// Returns the process that the node has now.
+    pub(super) fn successor(&self) -> Option<Process> {
+        kvnodes().find(|node| node.listener == self.listener).map(|node| node.process)
+    }
+
     /// Makes the node run, whatever has become of it, and checks that it listens.
     pub(super) fn revive(&self) -> Result<Revived, Failure> {
         let was_paused = self.is_paused();
@@ -187,7 +210,7 @@ impl Victim {
             wait_after_signal("continue", || !self.is_paused())?;
             return Ok(Revived::Same { was_paused });
         }
-        if let Some(process) = self.locator.find() {
+        if let Some(process) = self.successor() {
             return Ok(Revived::Replaced(process));
         }
         self.check_start()?;
@@ -205,7 +228,10 @@ impl Victim {
             _ => (Some(detached(&self.start_words())), self.start.join(" ")),
         };
         let cannot = |error| Exit::Io.with_message(format!("cannot run `{shown}`: {error}"));
-        let output = tempfile::tempfile().map_err(cannot)?;
+        let open = |log| File::options().read(true).append(true).open(log);
+        let output = self.log.as_ref().and_then(|log| open(log).ok());
+        let output = output.map_or_else(tempfile::tempfile, Ok).map_err(cannot)?;
+        let offset = output.metadata().map_err(cannot)?.len();
         let spawn = |command: &mut Command| {
             command.stdout(output.try_clone()?).stderr(output.try_clone()?);
             command.current_dir(&self.directory).spawn()
@@ -213,7 +239,7 @@ impl Victim {
         let mut child = command.as_mut().map(spawn).transpose().map_err(cannot)?;
         let deadline = Instant::now() + START_WAIT;
         let how = loop {
-            if let Some(process) = self.locator.find() {
+            if let Some(process) = self.successor() {
                 child.into_iter().for_each(reap_later);
                 return Ok(process);
             }
@@ -223,13 +249,14 @@ impl Victim {
                     break format!("ended with {}", launcher::describe_exit(status));
                 }
                 _ if Instant::now() > deadline => {
-                    break format!("has not made it listen on port {}", self.locator.port);
+                    break format!("has not made it listen on {}", self.listener);
                 }
                 // sleeps because nothing tells when a process listens
                 _ => std::thread::sleep(Duration::from_millis(20)),
             }
         };
-        let why = format!("the node does not start: `{shown}` {how}: {}", beginning_of(&output));
+        let why =
+            format!("the node does not start: `{shown}` {how}: {}", text_after(&output, offset));
         Err(Exit::Late.with_message(why.trim_end_matches(": ")))
     }
 
@@ -273,9 +300,11 @@ fn wait_after_signal(action: &str, is_done: impl Fn() -> bool) -> Result<(), Fai
     Ok(())
 }
 
-fn beginning_of(mut file: &File) -> String {
+fn text_after(mut file: &File, offset: u64) -> String {
     let mut bytes = Vec::new();
-    let _ = file.rewind().and_then(|()| file.take(QUOTED_LEN_MAX).read_to_end(&mut bytes));
+    let _ = file
+        .seek(SeekFrom::Start(offset))
+        .and_then(|_| file.take(QUOTED_LEN_MAX).read_to_end(&mut bytes));
     String::from_utf8_lossy(&bytes).trim().to_owned()
 }
 
@@ -320,53 +349,20 @@ fn unit_of(process: Process) -> Option<String> {
     (property(unit, "MainPID")? == process.pid.to_string()).then(|| unit.to_owned())
 }
 
-/// Returns the processes whose program is named `kvnode`.
-fn kvnodes() -> impl Iterator<Item = Process> {
+/// Returns each listener of the processes whose program is named `kvnode`.
+fn kvnodes() -> impl Iterator<Item = Listening> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let is_kvnode = |entry: &std::fs::DirEntry| {
         std::fs::read(entry.path().join("comm"))
             .is_ok_and(|name| name.starts_with(PROGRAM.as_bytes()))
     };
-    entries.filter(is_kvnode).filter_map(|it| Process::find(it.file_name().to_str()?.parse().ok()?))
-}
-
-/// Returns the inodes of the sockets that a process has open.
-pub(super) fn sockets_of(process: Process) -> BTreeSet<u64> {
-    let inode = |entry: io::Result<std::fs::DirEntry>| {
-        let target = std::fs::read_link(entry.ok()?.path()).ok()?;
-        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
-    };
-    let entries = std::fs::read_dir(format!("/proc/{}/fd", process.pid)).into_iter().flatten();
-    entries.filter_map(inode).collect()
-}
-
-fn listeners_of(process: Process, listening: &[(u64, SocketAddr)]) -> Vec<SocketAddr> {
-    let sockets = sockets_of(process);
-    listening.iter().filter(|(inode, _)| sockets.contains(inode)).map(|it| it.1).collect()
-}
-
-/// Returns the inode and the address of each listening TCP socket in our network namespace.
-fn listening() -> Vec<(u64, SocketAddr)> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string);
-    tables.iter().flatten().flat_map(|table| table.lines()).filter_map(parse_listener).collect()
-}
-
-/// Parses a line of /proc/net/tcp or tcp6, if it is about a listening socket. An address is
-/// written as hexadecimal words of 32 bits, each in the byte order of the machine.
-fn parse_listener(line: &str) -> Option<(u64, SocketAddr)> {
-    const LISTEN: &str = "0A";
-    let fields = Vec::from_iter(line.split_whitespace());
-    let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { return None };
-    let (address, port) = local.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..address.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let address: IpAddr = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(bytes) => Ipv4Addr::from(bytes).into(),
-        Err(_) => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).into(),
-    };
-    Some((inode.parse().ok()?, SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?)))
+    let process =
+        |entry: std::fs::DirEntry| Process::find(entry.file_name().to_str()?.parse().ok()?);
+    entries.filter(is_kvnode).filter_map(process).flat_map(|process| {
+        sockets::listeners(process.pid)
+            .into_iter()
+            .map(move |listener| Listening { process, listener })
+    })
 }
 
 #[cfg(test)]
@@ -374,17 +370,6 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-
-    #[test]
-    fn the_listeners_of_a_process_are_found_in_both_address_families() {
-        let us = Process::find(std::process::id().cast_signed()).unwrap();
-        // A machine may have no IPv6.
-        let sockets = ["127.0.0.1:0", "[::1]:0"].map(TcpListener::bind);
-        let found = listeners_of(us, &listening());
-        for socket in sockets.iter().flatten() {
-            assert!(found.contains(&socket.local_addr().unwrap()), "{socket:?} in {found:?}");
-        }
-    }
 
     #[test]
     fn another_program_on_the_port_of_a_node_is_not_taken_for_the_node() {

@@ -118,7 +118,7 @@ impl Cluster {
         }
         self.monitor.clone().await_for(MAJORITY_WAIT, || {
             let aim = self.choose_targets(fault)?;
-            Ok(self.check_majority_without(&aim)?.map(|()| aim))
+            Ok(self.check_majority_without(fault, &aim)?.map(|()| aim))
         })
     }
 
@@ -143,8 +143,18 @@ impl Cluster {
 
     /// Checks that the nodes which are fit at this moment would be a majority under the active
     /// faults and this one. The inner error says why not.
-    fn check_majority_without(&self, aim: &Aim) -> Result<Result<(), Failure>, Failure> {
+    fn check_majority_without(
+        &self,
+        fault: &Fault,
+        aim: &Aim,
+    ) -> Result<Result<(), Failure>, Failure> {
         let overview = self.monitor.overview_with_lag()?;
+        let voters = Vec::from_iter(overview.rows.iter().filter(|row| row.is_voter()));
+        let known = &self.layout.names[..self.layout.voters];
+        if let Some(new) = voters.iter().find(|row| !known.iter().any(|name| name == row.name())) {
+            let why = format!("{} has become a voter since chaos began: start again", new.name());
+            return Err(Exit::Inconclusive.with_message(why));
+        }
         let mut causes = Vec::from_iter(
             self.active
                 .iter()
@@ -152,7 +162,7 @@ impl Cluster {
         );
         let mut unfit = Vec::new();
         for (node, name) in self.layout.node_names().iter().enumerate() {
-            let row = overview.rows.iter().find(|row| row.is_voter() && row.name() == name);
+            let row = voters.iter().find(|row| row.name() == name);
             match row.map(|row| &row.problem) {
                 Some(None) => continue,
                 Some(Some(problem)) => causes.push(format!("{name}: {problem}")),
@@ -160,6 +170,15 @@ impl Cluster {
                 None => {}
             }
             unfit.push(node);
+        }
+        // A target such as `follower` is drawn again if it has chosen a voter that is unfit.
+        let is_unfit = |node: &usize| *node < self.layout.voters && unfit.contains(node);
+        if matches!(fault, Fault::Process(..))
+            && *fault != aim.exact
+            && aim.hosts.iter().all(is_unfit)
+        {
+            let why = format!("`{fault}` finds no node that is fit: {}", causes.join("; "));
+            return Ok(Err(Exit::Inconclusive.with_message(why)));
         }
         let mut changes = self.changes();
         changes.extend([aim.change.clone(), Change::Processes(ProcessFault::Kill, unfit)]);
@@ -377,12 +396,19 @@ impl Cluster {
         Ok(Healed { id, fault, targets, effect })
     }
 
-    /// Undoes all faults, the last first. An error does not prevent the others; the first one is
+    /// Returns the numbers of the active faults in the order in which to heal them: the last first,
+    /// but those of links before those of nodes, so that a healed node can be reached.
+    pub(crate) fn healing_order(&self) -> Vec<u64> {
+        let mut faults = Vec::from_iter(self.active.iter().rev());
+        faults.sort_by_key(|active| !matches!(active.change, Change::Links(..)));
+        faults.iter().map(|active| active.id).collect()
+    }
+
+    /// Undoes all faults. An error does not prevent the others; the first one is
     /// reported.
     pub(crate) fn heal_all(&mut self) -> Result<Vec<Healed>, Failure> {
-        let ids: Vec<u64> = self.active.iter().rev().map(|active| active.id).collect();
         let outcomes: Vec<Result<Healed, Failure>> =
-            ids.into_iter().map(|id| self.heal(id)).collect();
+            self.healing_order().into_iter().map(|id| self.heal(id)).collect();
         outcomes.into_iter().collect()
     }
 

@@ -11,7 +11,7 @@ use crate::fault::{Fault, ProcessFault};
 use crate::host::link::Policy;
 
 /// The highest packet loss at which a link still counts as connected. TCP stalls at higher rates.
-const LOSS_MAX: f64 = 0.2;
+pub(super) const LOSS_MAX: f64 = 0.2;
 /// The number of disk syncs or network round trips that one request may need, including those for
 /// connecting. Timeouts grow by this multiple of an injected delay.
 const STEPS_PER_REQUEST: u32 = 10;

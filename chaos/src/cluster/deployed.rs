@@ -22,6 +22,7 @@ use self::file::{CLIENTS, ClusterFile};
 use self::host::Host;
 use self::links::Endpoint;
 use super::active::{ActiveFault, Until};
+use super::conditions::LOSS_MAX;
 use super::health::{Contact, Monitor};
 use super::{Hosts, NodeState, Order, ms};
 use crate::agent::faults::{HostChange, Label, Part, Report};
@@ -74,6 +75,8 @@ struct Spread {
     hosts: Vec<usize>,
     /// The affected links, or none if it is a fault of the nodes on `hosts`.
     links: Vec<Link>,
+    /// What the firewalls do to those links.
+    action: Action,
     /// The effect of the parts that have been undone.
     done: Effect,
     /// Whether this process has injected it.
@@ -127,8 +130,15 @@ impl Deployed {
     /// from being asked.
     pub(crate) fn inspect(&mut self) -> Result<(), Failure> {
         let hosts = self.hosts_where(Host::has_access);
+        if hosts.is_empty() {
+            return Err(self.hosts[0].no_access());
+        }
+        self.inspect_hosts(&hosts)
+    }
+
+    fn inspect_hosts(&mut self, hosts: &[usize]) -> Result<(), Failure> {
         let mut failures = Vec::new();
-        for (host, reply) in self.ask_each::<Inspection>(&hosts, |_| Request::Inspect) {
+        for (host, reply) in self.ask_each::<Inspection>(hosts, |_| Request::Inspect) {
             self.hosts[host].inspection = reply.map_err(|it| failures.push(it)).unwrap_or_default();
         }
         Failure::of_all(failures).map_or(Ok(()), Err)
@@ -209,6 +219,7 @@ impl Deployed {
             let hosts = Vec::from_iter(parts.iter().map(|(host, _)| *host));
             let Label { fault, targets, links, .. } = report.label.clone().expect("it is filtered");
             let find = |[from, to]: &[String; 2]| layout.find(from).zip(layout.find(to));
+            let action = links.as_ref().map_or(Action::Count, |(action, _)| *action);
             let (change, links) = match links {
                 Some((action, names)) => {
                     let links = Vec::from_iter(names.iter().filter_map(find));
@@ -223,7 +234,7 @@ impl Deployed {
             let slowdown = Duration::ZERO;
             adopted.push(ActiveFault { id, fault, targets, change, slowdown, begun, until });
             let done = Effect::default();
-            self.faults.insert(id, Spread { token, hosts, links, done, is_ours: false });
+            self.faults.insert(id, Spread { token, hosts, links, action, done, is_ours: false });
         }
         adopted
     }
@@ -232,34 +243,6 @@ impl Deployed {
     pub(crate) fn has_ended(&mut self, id: u64) -> Result<bool, Failure> {
         self.inspect()?;
         Ok(self.reports_of(id).all(|report| report.left_ms.is_none()))
-    }
-
-    /// Waits until the nodes with these names answer, unless a fault still affects them.
-    ///
-    /// # Errors
-    ///
-    /// `Exit::Late` if one exits, or does not answer in time.
-    pub(crate) fn await_answers(&mut self, names: &[String]) -> Result<(), Failure> {
-        let monitor = self.monitor();
-        for node in self.hosts_where(|host| names.iter().any(|name| name == host.name())) {
-            let is_hit = |fault: &Spread| {
-                fault.holds(node) || fault.links.iter().any(|it| it.0 == node || it.1 == node)
-            };
-            if self.faults.values().any(is_hit) {
-                continue;
-            }
-            let host = &mut self.hosts[node];
-            monitor.await_for(ANSWER_WAIT, || {
-                let Err(error) = monitor.driver()?.status(&host.entry.client) else {
-                    return Ok(Ok(()));
-                };
-                let name = host.name();
-                let failure = Exit::Late.with_message(format!("{name} does not answer: {error}"));
-                let inspection: Inspection = host.ask(&Request::Inspect)?;
-                if inspection.process.is_some() { Ok(Err(failure)) } else { Err(failure) }
-            })?;
-        }
-        Ok(())
     }
 
     /// Returns what the user should know besides the active faults: which hosts could not be asked,
@@ -328,10 +311,22 @@ impl Deployed {
                 nodes.iter().map(part).collect()
             }
             Change::Links(policy, links) => {
-                self.check_links(links)?;
+                let is_down = |node: usize| self.hosts.get(node).is_some_and(Host::is_down);
+                if links.iter().all(|(from, _)| is_down(*from)) {
+                    let why = "that would meet no packet, because its senders are not running";
+                    return Err(Exit::Inconclusive.with_message(why));
+                }
+                // The host of a node that is down cannot be verified, and its links to clients and
+                // to other such nodes carry nothing.
+                let is_idle = |node: usize| {
+                    self.hosts.get(node).is_none_or(|host| host.is_down() && !host.is_verified)
+                };
+                let mut links = links.clone();
+                links.retain(|(from, to)| !is_idle(*from) || !is_idle(*to));
+                self.check_links(&links)?;
                 let mut parts = BTreeMap::<usize, Vec<Rule>>::new();
                 for link in links {
-                    let (host, rules) = self.rules_for(*link, action_of(policy))?;
+                    let (host, rules) = self.rules_for(link, action_of(policy))?;
                     parts.entry(host).or_default().extend(rules);
                 }
                 Ok(parts
@@ -346,10 +341,10 @@ impl Deployed {
     /// Has the hosts undo their parts of a fault. One that fails does not hold up the others.
     fn undo(&mut self, id: u64) -> Result<(), Failure> {
         let Some(mut fault) = self.faults.remove(&id) else { return Ok(()) };
-        let end = |_| Request::End { token: fault.token, forget: fault.is_ours };
+        let end = |_| Request::End { token: fault.token };
         let mut failures = Vec::new();
         for (host, reply) in self.ask_each::<Option<Report>>(&fault.hosts, end) {
-            match reply.and_then(|report| self.note_undone(host, &fault).map(|()| report)) {
+            match reply.and_then(|report| self.verify_undone(host, &fault).map(|()| report)) {
                 Ok(report) => {
                     // A host that has rebooted knows nothing of the fault, and no longer has it.
                     let report = report.unwrap_or_default();
@@ -364,19 +359,30 @@ impl Deployed {
         Failure::of_all(failures).map_or(Ok(()), Err)
     }
 
-    /// Learns the new process of a node whose fault has just been undone.
-    fn note_undone(&mut self, node: usize, fault: &Spread) -> Result<(), Failure> {
-        if !fault.holds(node) {
-            return Ok(());
-        }
+    /// Checks that a node answers again after its part of a fault has been undone, and tells its
+    /// host. Until then, the host starts the node again whenever it is asked to end the fault.
+    fn verify_undone(&mut self, node: usize, fault: &Spread) -> Result<(), Failure> {
+        let can_ask =
+            !self.faults.values().any(|other| other.cuts_off_clients(node, self.hosts.len()));
+        let monitor = self.monitor();
         let host = &mut self.hosts[node];
-        host.inspection = host.ask(&Request::Inspect)?;
-        if let (Some(expected), Some(found)) =
-            (self.expected.get_mut(&node), &host.inspection.process)
-        {
-            *expected = found.process;
+        if fault.holds(node) {
+            monitor.await_for(ANSWER_WAIT, || {
+                let mut driver = monitor.driver()?;
+                let answer =
+                    if can_ask { driver.status(&host.entry.client).map(drop) } else { Ok(()) };
+                host.inspection = host.ask(&Request::Inspect)?;
+                let late = |why| Exit::Late.with_message(format!("{} {why}", host.name()));
+                let exited = || late("has exited again after its start: its log says why".into());
+                let found = host.inspection.process.as_ref().ok_or_else(exited)?;
+                self.expected.entry(node).and_modify(|expected| *expected = found.process);
+                Ok(answer.map_err(|error| late(format!("runs, but does not answer: {error}"))))
+            })?;
+            if !can_ask {
+                return Ok(());
+            }
         }
-        Ok(())
+        host.ask(&Request::Close { token: fault.token, forget: fault.is_ours })
     }
 
     fn warn(&self, host: usize, report: &Report) {
@@ -408,12 +414,19 @@ impl Hosts for Deployed {
         let token = fastrand::u64(..);
         let hosts = Vec::from_iter(parts.keys().copied());
         let done = Effect::default();
-        let mut fault =
-            Spread { token, hosts: hosts.clone(), links: Vec::new(), done, is_ours: true };
+        let mut fault = Spread {
+            token,
+            hosts: hosts.clone(),
+            links: Vec::new(),
+            action: Action::Count,
+            done,
+            is_ours: true,
+        };
         if let Change::Links(policy, links) = order.change {
             let names = self.layout().names;
             let named = links.iter().map(|(from, to)| [names[*from].clone(), names[*to].clone()]);
-            label.links = Some((action_of(policy), named.collect()));
+            fault.action = action_of(policy);
+            label.links = Some((fault.action, named.collect()));
             fault.links.clone_from(links);
         }
         self.faults.insert(order.id, fault);
@@ -448,7 +461,9 @@ impl Hosts for Deployed {
     }
 
     fn turn(&mut self) -> Result<(), Failure> {
-        self.hosts.iter_mut().filter(|host| host.is_verified).try_for_each(Host::check_alive)
+        let verified = self.hosts.iter_mut().filter(|host| host.is_verified);
+        let lost = verified.filter_map(|host| host.check_alive().err());
+        Failure::of_all(lost.collect()).map_or(Ok(()), Err)
     }
 
     fn check_running(&mut self) -> Result<(), Failure> {
@@ -494,6 +509,12 @@ impl Hosts for Deployed {
 }
 
 impl Spread {
+    /// Returns whether this fault keeps the host `clients`, and so chaos, from asking a node.
+    fn cuts_off_clients(&self, node: usize, clients: usize) -> bool {
+        let is_hit = self.links.contains(&(node, clients)) || self.links.contains(&(clients, node));
+        is_hit && !matches!(self.action, Action::Lose(share) if share <= LOSS_MAX)
+    }
+
     fn holds(&self, node: usize) -> bool {
         self.links.is_empty() && self.hosts.contains(&node)
     }

@@ -118,7 +118,9 @@ impl Target {
             Target::Clients => layout.clients().collect(),
             Target::Named(names) => {
                 if let Some(unknown) = names.iter().find(|name| layout.find(name).is_none()) {
-                    let known = layout.names.join(", ");
+                    let is_name = |name: &&String| matches!(name.parse(), Ok(Target::Named(_)));
+                    let known =
+                        Vec::from_iter(layout.names.iter().filter(is_name).cloned()).join(", ");
                     return Err(format!("unknown host {unknown}: choose from {known}; or {WORDS}"));
                 }
                 // Each host only once, even if it is named twice.

@@ -40,13 +40,13 @@ pub(super) fn inject(args: &InjectArgs, file: &Path, fault: &Fault) -> Result<Ex
     let exact = cluster.aim(fault)?.exact;
     let end = if fault.kind() == sim::names::RESTART { String::new() } else { format!(" {end}") };
     args.consent.ask(&format!("plan: {exact}{end}"))?;
+    if !args.consent.allow_outage {
+        hosts(&mut cluster).exclude_others()?;
+    }
     // From here on, an interrupt must heal the fault first.
     let interrupt = Interrupt::catch()?;
     let injected = cluster.inject_as(fault, &exact, until)?;
     hosts(&mut cluster).release()?;
-    if injected.over.is_some() {
-        hosts(&mut cluster).await_answers(&injected.targets)?;
-    }
     print(args.json, &json!(injected), show::injected)?;
     match args.lasts {
         Some(time) if injected.over.is_none() => {
@@ -83,10 +83,9 @@ fn wait(
     Ok(())
 }
 
-/// Heals a fault, checks that its nodes answer again, and only then prints it as healed.
+/// Heals a fault, and prints its effect.
 fn heal_one(cluster: &mut Cluster, id: u64, as_json: bool) -> Result<Healed, Failure> {
     let healed = cluster.heal(id)?;
-    hosts(cluster).await_answers(&healed.targets)?;
     // A closed output must not keep other faults from being healed.
     let _ = print(as_json, &json!(healed), show::healed);
     Ok(healed)
@@ -95,7 +94,7 @@ fn heal_one(cluster: &mut Cluster, id: u64, as_json: bool) -> Result<Healed, Fai
 /// Heals the faults of all hosts that can be reached, and then reports those that cannot.
 pub(super) fn heal(args: &HealArgs, file: &Path) -> Result<Exit, Failure> {
     let (mut cluster, reached) = attach(file)?;
-    let mut ids = Vec::from_iter(cluster.faults().iter().rev().map(|fault| fault.id));
+    let mut ids = cluster.healing_order();
     ids.retain(|id| args.id.is_none_or(|wanted| wanted == *id));
     let outcomes = ids.iter().map(|id| heal_one(&mut cluster, *id, args.json));
     let failures = Vec::from_iter(outcomes.filter_map(Result::err).chain(reached.err()));
@@ -115,8 +114,8 @@ pub(super) fn heal_this_host(args: &HealArgs) -> Result<Exit, Failure> {
     let mut failures = Vec::new();
     let mut healed = Vec::new();
     for faults in Faults::of_this_host()? {
-        for active in faults.reports()?.iter().filter(|report| report.left_ms.is_some()) {
-            match faults.end(active.token, false) {
+        for active in faults.reports(None).iter().filter(|report| report.left_ms.is_some()) {
+            match faults.end(active.token, &[]) {
                 Ok(report) => healed.extend(report.and_then(|it| Some((it.label?, it.effect)))),
                 Err(failure) => failures.push(failure),
             }

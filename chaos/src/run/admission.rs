@@ -79,6 +79,9 @@ fn describe(deployed: &Deployed, scenario: &Scenario, steps: &[Step], prefix: &s
         scenario.workload.name(),
         prefix::removal_command(prefix),
     );
+    if scenario.stale_reads {
+        plan += "- The clients accept stale values, so the run should end with a violation.\n";
+    }
     let Some(longest) = steps.iter().map(|step| step.hold).max() else {
         return plan + "- No fault is injected, and no host is contacted.\n";
     };

@@ -18,6 +18,7 @@ use crate::cluster::health::Contact;
 use crate::exit::{Exit, Failure};
 use crate::fault::target::Target;
 use crate::fault::{Fault, ProcessFault};
+use crate::interrupt::Interrupt;
 use crate::report::records::Coverage;
 
 /// The timeout of a request when all faults are healed.
@@ -49,8 +50,12 @@ impl Restart {
         }
     }
 
-    /// Restarts the nodes, and waits until they are back.
-    pub(super) fn perform(self, cluster: &mut Cluster) -> Result<(), Failure> {
+    /// Restarts the nodes, and waits until they are back. After an interrupt, no node is killed.
+    pub(super) fn perform(
+        self,
+        cluster: &mut Cluster,
+        interrupt: &Interrupt,
+    ) -> Result<(), Failure> {
         let names = cluster.layout().node_names().iter();
         let targets = match self {
             Restart::All => vec![Target::All],
@@ -59,6 +64,7 @@ impl Restart {
         };
         for target in targets {
             let whom = if target == Target::All { "all nodes".into() } else { target.to_string() };
+            interrupt.check()?;
             cluster.turn()?;
             cluster.check_running()?;
             let restart = Fault::Process(ProcessFault::Restart, target);
@@ -88,7 +94,9 @@ impl Restart {
                 coverage.add(is_complete, format!("{of_each}{why}"));
                 coverage.add_not_checked(format!("{of_all} at once: that needs --allow-outage"));
             }
-            Restart::None => coverage.add_not_checked(format!("{of_all}: none was restarted")),
+            Restart::None => {
+                coverage.add_not_checked(format!("{of_all}: chaos has restarted none"))
+            }
         }
         coverage.add_not_checked(format!(
             "{survive} a power failure: a kill does not lose unsynced data"
@@ -118,9 +126,8 @@ impl Keys<'_> {
         let clerk = self.clerk()?;
         loop {
             let leases = self.leases(&clerk).map_err(|error| {
-                Exit::Late.with_message(format!(
-                    "all faults are healed, but leases cannot be listed: {error}"
-                ))
+                Exit::Late
+                    .with_message(format!("after the last fault, leases cannot be listed: {error}"))
             })?;
             let Some((remaining_ms, lease)) = leases.into_iter().max() else { return Ok(()) };
             if began.elapsed() > CONVERGE_MAX {
@@ -154,7 +161,7 @@ impl Keys<'_> {
         let mut op = Op::new(name, call.clone(), now_ns(self.start));
         perform(&self.clerk()?, &call, CONVERGE_MAX).close(&mut op, now_ns(self.start));
         if !matches!(op.outcome, Outcome::Ok(_)) {
-            found.push(Exit::Late, "all faults are healed, but no write succeeds".into());
+            found.push(Exit::Late, "after the last fault, no write succeeds".into());
         }
         Ok(op)
     }
@@ -214,7 +221,7 @@ impl Keys<'_> {
             if !is_ok {
                 let key = String::from_utf8_lossy(key);
                 return Err(Exit::Late.with_message(format!(
-                    "all faults are healed, but key {key} cannot be read at {}",
+                    "after the last fault, key {key} cannot be read at {}",
                     self.contact.endpoints.join(", ")
                 )));
             }
@@ -230,8 +237,7 @@ impl Keys<'_> {
 /// Returns the keys and values in a range of `source`: the cluster, or one node.
 fn state(source: &str, contact: &Contact, range: Range) -> Result<Items, Failure> {
     let (_, state) = contact.clerk(TIMEOUT).and_then(|it| scan(&it, range)).map_err(|error| {
-        Exit::Late
-            .with_message(format!("all faults are healed, but a scan of {source} fails: {error}"))
+        Exit::Late.with_message(format!("after the last fault, a scan of {source} fails: {error}"))
     })?;
     Ok(state)
 }

@@ -28,10 +28,11 @@ pub(crate) fn check(contact: &Contact, parent: &str) -> Result<String, Failure> 
     let name = format!("{parent}{:08x}/", fastrand::u32(..));
     let cannot = |error: ClerkError| {
         match error {
-        ClerkError::Denied { .. } | ClerkError::Refused { .. } => Exit::Usage.with_message(format!(
-            "chaos may not use the keys below {parent}: {error}. Give its user that right, or set \
-             `prefix` in the cluster file"
+        ClerkError::Denied { .. } => Exit::Usage.with_message(format!(
+            "chaos may not use the keys below {parent}: an admin allows that with `kvcli user grant \
+             USER write {parent}`. Or set another `prefix` in the cluster file"
         )),
+        ClerkError::Refused { .. } => Exit::Usage.with_message(error),
         _ => Exit::Late.with_message(format!("the cluster does not serve: {error}")),
     }
     };

@@ -135,10 +135,10 @@ impl Result {
         if scenario.workload == Workload::Bank {
             found.extend(Exit::Violation, wrong_total(recording));
         }
-        found.extend(
-            Exit::Inconclusive,
-            reasons_inconclusive(scenario, plan, leaders, settled, &stats),
-        );
+        if !found.is_cut_short {
+            let reasons = reasons_inconclusive(scenario, plan, leaders, settled, &stats);
+            found.extend(Exit::Inconclusive, reasons);
+        }
         // The exit codes are ordered by severity: violation, unknown, late, inconclusive.
         found.all.sort_by_key(|finding| finding.exit as u8);
         let exit = found.all.first().map_or(Exit::Passed, |finding| finding.exit);
@@ -388,6 +388,7 @@ mod tests {
         let scenario = scenario(&[], &[], Workload::Register);
         let late = || Findings {
             all: vec![Finding { exit: Exit::Late, why: "not healthy after 30s".into() }],
+            ..Findings::default()
         };
         assert_eq!(
             judged(&scenario, b"v", &NOTHING, 0, Findings::default()),

@@ -131,6 +131,21 @@ fn healing_is_verified_can_be_repeated_and_ends_a_timed_fault_from_any_directory
     lan.try_run(heal).expect_code(0).expect_stdout(&["kill n3 (n3): down_ms", "killed 1"]);
     lan.run("kvcli wait --all");
 
+    // A mistake in `start` can be corrected while the node is down.
+    lan.run("sed 's/kvnode run/kvnode rnu/' cluster.toml > typo.toml");
+    lan.try_run("chaos inject --cluster typo.toml --yes restart n3").expect_code(3);
+    lan.try_run(heal).expect_code(0).expect_stdout(&["restart n3"]);
+    lan.run("kvcli wait --all; test $(grep -c 'ready after' n3.log) = 3");
+
+    // Now it listens, but exits when it reads its damaged log. Another fault is active, too.
+    lan.json("inject --yes loss 1% n1");
+    lan.json("inject --yes kill n3");
+    lan.run("cp -a n3 aside; for file in n3/log/* n3/promised*; do echo junk > $file; done");
+    lan.try_run(heal).expect_code(3).expect_output(&["n3"]);
+    lan.run("rm -r n3; mv aside n3");
+    lan.try_run(heal).expect_code(0).expect_stdout(&["kill n3"]);
+    lan.run("kvcli wait --all");
+
     let restarted = lan.json("inject --yes restart leader");
     assert_eq!(counter(&restarted["over"], "killed"), 1, "{restarted}");
 }
@@ -149,6 +164,42 @@ fn the_hosts_end_their_faults_at_the_deadline_without_a_controller() {
     lan.wait_until("no guard is left", "! grep -x chaos-guard /proc/[0-9]*/comm");
     assert_eq!(lan.run("rules"), before);
     lan.run("kvcli wait --all");
+}
+
+#[test]
+fn any_command_ends_a_fault_whose_guard_was_killed_even_behind_a_noisy_login() {
+    if Lan::is_unavailable(
+        "any_command_ends_a_fault_whose_guard_was_killed_even_behind_a_noisy_login",
+    ) {
+        return;
+    }
+    let lan = Lan::with_cluster();
+    lan.run(
+        r#"printf '#!/bin/sh\nprintf "no newline"; exec ip netns exec m2 "$@"' > way
+        chmod +x way; sed -i -e 's|ip netns exec m2|./way|' -e '1i max-fault-time = "3s"' cluster.toml
+        chaos inject --cluster cluster.toml --yes pause n2
+        kill -9 $(grep -lx chaos-guard /proc/[0-9]*/comm | cut -d / -f 3) || true"#,
+    );
+    lan.wait_until("it runs", &format!("chaos status --cluster cluster.toml; ! {IS_PAUSED}"));
+}
+
+#[test]
+fn a_node_is_recognised_behind_translated_ports_and_apart_from_a_namesake_on_its_host() {
+    if Lan::is_unavailable(
+        "a_node_is_recognised_behind_translated_ports_and_apart_from_a_namesake_on_its_host",
+    ) {
+        return;
+    }
+    let lan = Lan::with_cluster();
+    lan.run(
+        "for n in 1 2 3; do on $n ip address add 10.0.0.1$n/24 dev eth0; done
+        (mkdir twin; cd twin; cluster 10.0.0.1{1,2,3} 1)
+        iptables -t nat -A POSTROUTING -p tcp -j SNAT --to-source 10.0.0.9:20000-29999
+        chaos inject --cluster twin/cluster.toml --yes pause n2",
+    );
+    assert_eq!(lan.run("chaos heal --cluster cluster.toml"), "no fault was active");
+    lan.json("inject --yes restart n1");
+    lan.run(IS_PAUSED);
 }
 
 #[test]
@@ -191,6 +242,34 @@ fn no_fault_begins_without_consent_or_takes_the_majority_unless_that_is_allowed(
     lan.json("inject --yes one-way n1 n3");
     lan.chaos("inject --yes kill n2").expect_code(4).expect_output(&["is active (one-way n1 n3)"]);
     lan.json("inject --yes --allow-outage kill n2");
+    lan.json("heal");
+
+    // Two controllers at once, each of which reaches only its own host.
+    let injected = lan.run(
+        "kvcli wait --all > /dev/null; grep -v '^run' cluster.toml > near.toml
+        for n in 1 2; do on $n chaos inject --cluster near.toml --yes pause n$n & done; wait",
+    );
+    assert_eq!(injected.lines().count(), 1, "{injected}");
+}
+
+#[test]
+fn a_fault_is_refused_if_a_learner_has_become_a_voter_since_its_plan() {
+    let name = "a_fault_is_refused_if_a_learner_has_become_a_voter_since_its_plan";
+    if Lan::is_unavailable(name) || host::lacks("terminal", name) {
+        return;
+    }
+    let lan = Lan::with_cluster();
+    lan.run(
+        "machine 4 10.0.0.4; kvcli member add --learner n4=10.0.0.4:7217
+        node n4 10.0.0.4 n1=10.0.0.1:7217,n4=10.0.0.4:7217 'ip netns exec m4' >> cluster.toml
+        kvcli wait --all",
+    );
+    let answer =
+        "until grep -qs 'Type yes' said; do sleep 0.1; done; kvcli member promote n4 >&2; echo yes";
+    let inject = "script -qefc 'chaos inject --cluster cluster.toml pause n1,n4' said";
+    lan.try_run(&format!("({answer}) | {inject}"))
+        .expect_code(4)
+        .expect_stdout(&["n4 has become a voter"]);
 }
 
 #[test]
@@ -273,7 +352,7 @@ fn a_run_without_faults_needs_no_host_and_finds_stale_reads() {
         printf 'time = \"5s\"\\nkeys = 1\\nworkload = \"register\"\\nrate = 0' > reads.toml",
     );
     let run = "chaos run reads.toml --cluster watch.toml --yes --faults none";
-    lan.try_run(run).expect_code(0).expect_stdout(&["none was restarted"]);
+    lan.try_run(run).expect_code(0).expect_stdout(&["chaos has restarted none"]);
     lan.try_run(&format!("{run} --stale-reads")).expect_code(1);
     assert_eq!(lan.run("kvcli scan --keys-only"), "");
 }

@@ -39,8 +39,10 @@ fn a_service_stays_killed_until_it_is_healed_and_chaos_warns_of_its_watchdog() {
         return;
     }
     let machine = machine();
+    machine.run("systemd-run --unit=app --property=Requires=kvnode@n2.service sleep infinity");
     let before = machine.number("kvnode@n2", "MainPID");
     chaos(&machine, "inject --yes restart n2");
+    assert_eq!(machine.property("app", "ActiveState"), "active");
     let after = machine.number("kvnode@n2", "MainPID");
     assert!(![0, before].contains(&after), "{before}, then {after}");
     machine.wait_healthy();

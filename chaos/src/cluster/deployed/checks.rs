@@ -2,9 +2,11 @@
 //! command leads to the host of its node, and that firewall rules would meet their packets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use clerk::ClerkError;
+use clerk::internal::KeepAlive;
 use wire::address::Address;
 use wire::{MemberRole, NodeStatus};
 
@@ -13,17 +15,20 @@ use super::links::{self, Endpoint};
 use super::{Deployed, all_succeeded};
 use crate::agent::faults::{HostChange, Part, Report};
 use crate::agent::firewall::{Action, Port, Rule};
-use crate::agent::{Request, Route};
-use crate::cluster::health::cannot_ask;
+use crate::agent::{Request, Route, sockets};
+use crate::cluster::health::{Contact, cannot_ask};
 use crate::cluster::ms;
 use crate::exit::{Exit, Failure};
 use crate::fault::aim::Link;
 
 /// The timeout of a status request to a single node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The number of connections by which chaos recognises the process of a node. Other clients hardly
-/// ever open as many to another process in the same moment.
-const TELLTALE_CONNECTIONS: usize = 8;
+/// The numbers of connections that chaos opens, one round after the other, to recognise the process
+/// of a node.
+const TELLTALE_CONNECTIONS: [usize; 4] = [4, 13, 2, 9];
+/// How long one controller keeps others from injecting a fault through a lock in the cluster. It
+/// is enough for the cluster to notice that fault.
+const LOCK_TTL: Duration = Duration::from_secs(5);
 /// How long a link may take to carry a packet. Nodes ping each other with every heartbeat.
 const TRAFFIC_WAIT: Duration = Duration::from_secs(5);
 /// The deadline of the rules that count those packets.
@@ -45,7 +50,10 @@ impl Deployed {
             let (name, client) = (host.name(), &host.entry.client);
             match answer {
                 Some(Err(error @ (ClerkError::Refused { .. } | ClerkError::Denied { .. }))) => {
-                    return Err(wrong(format!("{name} refuses chaos: {error}")));
+                    return Err(wrong(format!(
+                        "{name} refuses chaos: {error}. The file takes credentials as tls = FILE \
+                         or token-file = FILE"
+                    )));
                 }
                 Some(Ok(status)) if status.name != name => {
                     let other = &status.name;
@@ -103,7 +111,8 @@ impl Deployed {
     }
 
     /// Checks that the agent of a node runs on that node's host, and not on one of a similar
-    /// cluster. chaos opens connections to the node, and the agent must see them arrive.
+    /// cluster. chaos opens connections to the node, and the agent must see them arrive: from
+    /// our ports or, if those are translated, in exactly our numbers from a single address.
     ///
     /// A node that does not answer cannot be checked. Its host is used only if it has a fault of
     /// that node, because it was checked when the fault was injected.
@@ -114,19 +123,20 @@ impl Deployed {
             host.is_verified = host.inspection.faults.iter().any(|it| it.left_ms.is_some());
             return Ok(());
         }
-        let before: BTreeSet<u64> = host.ask(&Request::Sockets)?;
-        let connect = |_| {
-            let mut driver = contact.driver(STATUS_TIMEOUT)?;
-            driver.status(&host.entry.client).map(|_| driver)
-        };
-        let connections: Result<Vec<_>, _> = (0..TELLTALE_CONNECTIONS).map(connect).collect();
-        let _open = connections.map_err(cannot_ask)?;
-        let during: BTreeSet<u64> = host.ask(&Request::Sockets)?;
-        host.is_verified = during.difference(&before).count() >= TELLTALE_CONNECTIONS;
-        if host.is_verified {
-            return Ok(());
+        let mut arrivals = Arrivals::InNumber;
+        for count in TELLTALE_CONNECTIONS {
+            if arrivals == Arrivals::InNumber {
+                arrivals = watch_arrivals(host, &contact, count)?;
+            }
         }
-        let found = if during.is_empty() { "no kvnode" } else { "another kvnode" };
+        let found = match arrivals {
+            Arrivals::FromOurPorts | Arrivals::InNumber => {
+                host.is_verified = true;
+                return Ok(());
+            }
+            Arrivals::NoNode => "no kvnode",
+            Arrivals::Others => "another kvnode",
+        };
         Err(Exit::Usage.with_message(format!(
             "{}: {} answers at {}, but on the host of its entry ({}) {found} listens on that port: \
              correct its `run` or its `client`",
@@ -135,6 +145,31 @@ impl Deployed {
             host.entry.client,
             host.way()
         )))
+    }
+
+    /// Keeps other controllers from injecting a fault for a moment, if the claims on the hosts do
+    /// not suffice for that. Two controllers may each reach a different minority of the hosts.
+    pub(crate) fn exclude_others(&self) -> Result<(), Failure> {
+        if 2 * self.hosts[..self.voters].iter().filter(|host| host.has_access()).count()
+            > self.voters
+        {
+            return Ok(());
+        }
+        let name = format!("{}inject", self.file.prefix);
+        let cannot = |why: String| {
+            Exit::Inconclusive.with_message(format!(
+                "chaos reaches no majority of the hosts, so it needs the lock {name}: {why}"
+            ))
+        };
+        let mut driver = self.contact().driver(STATUS_TIMEOUT).map_err(cannot_ask)?;
+        // Nobody renews or releases it, so it lasts for its TTL.
+        let mut lock = KeepAlive::lock(&name, false, LOCK_TTL);
+        self.monitor().await_for(3 * LOCK_TTL, || {
+            driver
+                .keep_alive(&mut lock, LOCK_TTL / 5)
+                .map_err(|error| cannot(error.to_string()))?;
+            Ok(if lock.is_held() { Ok(()) } else { Err(cannot("another chaos has it".into())) })
+        })
     }
 
     /// Finds the addresses that the packets of each node have, by asking the hosts.
@@ -186,9 +221,11 @@ impl Deployed {
         };
         let begun = all_succeeded(self.ask_each::<Report>(&hosts, begin));
         let counted = begun.and_then(|()| self.await_packets(token, silent));
-        let end = |_| Request::End { token, forget: true };
-        let ended = all_succeeded(self.ask_each::<Option<Report>>(&hosts, end));
-        counted.and(ended)?;
+        let ended =
+            all_succeeded(self.ask_each::<Option<Report>>(&hosts, |_| Request::End { token }));
+        let close = |_| Request::Close { token, forget: true };
+        let closed = ended.and_then(|()| all_succeeded(self.ask_each::<()>(&hosts, close)));
+        counted.and(closed)?;
         self.checked_links.extend(links);
         Ok(())
     }
@@ -215,7 +252,7 @@ impl Deployed {
             if silent.iter().any(|((from, _), ..)| *from >= layout.nodes) {
                 monitor.overview()?; // chaos is a client, too
             }
-            self.inspect()?;
+            self.inspect_hosts(&self.hosts_where(|host| host.is_verified))?;
             silent.retain(|(_, host, numbers)| {
                 let reports = &self.hosts[*host].inspection.faults;
                 let report = reports.iter().find(|report| report.token == token);
@@ -232,6 +269,48 @@ impl Deployed {
             ))))
         })
     }
+}
+
+/// What the agent of a host has seen of some connections that chaos has opened to a node.
+#[derive(PartialEq)]
+enum Arrivals {
+    /// New connections have come from all of our ports.
+    FromOurPorts,
+    /// Exactly as many have come from one address.
+    InNumber,
+    /// Only others have come, or none.
+    Others,
+    /// The host has no such node.
+    NoNode,
+}
+
+/// Opens `count` connections to a node, and asks the agent of its host what has arrived meanwhile.
+fn watch_arrivals(host: &mut Host, contact: &Contact, count: usize) -> Result<Arrivals, Failure> {
+    let our_ports = || {
+        let ours = sockets::of_process(std::process::id().cast_signed());
+        BTreeSet::from_iter(ours.iter().map(|socket| socket.local.port()))
+    };
+    let before: Option<BTreeSet<SocketAddr>> = host.ask(&Request::Clients)?;
+    let earlier_ports = our_ports();
+    let connect = |_| {
+        let mut driver = contact.driver(STATUS_TIMEOUT)?;
+        driver.status(&host.entry.client).map(|_| driver)
+    };
+    let connections: Result<Vec<_>, _> = (0..count).map(connect).collect();
+    let _open = connections.map_err(cannot_ask)?;
+    let ports = &our_ports() - &earlier_ports;
+    let during: Option<BTreeSet<SocketAddr>> = host.ask(&Request::Clients)?;
+    let Some((before, during)) = before.zip(during) else { return Ok(Arrivals::NoNode) };
+    let arrived = &during - &before;
+    let from_our_ports = arrived.iter().filter(|client| ports.contains(&client.port())).count();
+    let sent_by = |one: &SocketAddr| arrived.iter().filter(|other| other.ip() == one.ip()).count();
+    Ok(if from_our_ports >= count {
+        Arrivals::FromOurPorts
+    } else if arrived.iter().any(|client| sent_by(client) == count) {
+        Arrivals::InNumber
+    } else {
+        Arrivals::Others
+    })
 }
 
 /// Returns what is known about the packets of a node without asking the other hosts.

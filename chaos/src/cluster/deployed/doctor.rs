@@ -76,7 +76,10 @@ impl Deployed {
             Some(unit) if host.entry.start.is_empty() => {
                 format!("kill, restart: systemd starts {unit}")
             }
-            _ => format!("kill, restart: `{}` starts it", host.entry.start.join(" ")),
+            _ => format!(
+                "kill, restart: `{}` should start it (not tried)",
+                host.entry.start.join(" ")
+            ),
         })
     }
 

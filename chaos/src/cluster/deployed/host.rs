@@ -93,6 +93,11 @@ impl Host {
         self.inspection.process.as_ref().is_some_and(|node| !node.is_paused)
     }
 
+    /// Returns whether the node had no process when its host was last inspected.
+    pub(super) fn is_down(&self) -> bool {
+        self.has_access() && self.inspection.process.is_none()
+    }
+
     /// Returns the addresses at which the file says that clients reach the node.
     pub(super) fn usual_listeners(&self) -> Vec<SocketAddr> {
         let Locator { port, own, .. } = &self.greeting.locator;
@@ -176,7 +181,7 @@ impl Host {
         if self.is_verified {
             return self.lost(why);
         }
-        self.named(&Exit::Io.with_message(format!("cannot reach its host: {why}")))
+        self.named(&Exit::Io.with_message(format!("cannot run chaos on its host: {why}. Check its `run`, and that chaos is installed there")))
     }
 
     fn lose(&mut self, why: &str) -> Failure {
