@@ -531,6 +531,33 @@ fn a_cluster_recovered_from_a_surviving_disk_refuses_the_old_members() {
     }
 }
 
+/// The level rises while a minority is cut off, so the cluster that is recovered from that minority
+/// has a lower level than the old members, who run on beside it.
+#[test]
+fn old_members_beside_a_recovered_cluster_need_a_version_for_their_own_level() {
+    let install = |order, level| Fault::Install { order, level, every_us: 0, down_us: 50_000 };
+    let cut_off = |node| Fault::Cut { cut: Cut::Isolate(Target::Node(node)), for_us: 2_000_000 };
+    let lost =
+        Fault::LoseMajority { order: vec![2, 3, 4, 0, 1], down_us: 300_000, come_back: true };
+    // n1 has missed the new level, and is refused by the others. n3 has it, and refuses to start.
+    for downgraded in [0, 2] {
+        let mut plan = Plan::calm(1, 5);
+        let faults = [
+            (1_500_000, Fault::PinLevel { level: Some(LEVEL_MAX) }),
+            (2_000_000, install(vec![0, 1, 2, 3, 4], LEVEL_MAX + 1)),
+            (4_000_000, cut_off(0)),
+            (4_000_000, cut_off(1)),
+            (5_000_000, Fault::PinLevel { level: None }),
+            (5_900_000, lost.clone()),
+            (6_300_000, install(vec![downgraded], LEVEL_MAX)),
+        ];
+        plan.faults = faults.map(|(at_us, fault)| Planned { at_us, fault }).into();
+        let report = run(&plan);
+        assert_eq!(report.effects[Effect::ClusterRecovered], 1, "{report:?}");
+        assert!(report.effects[Effect::ProgramTooOld] > 0, "{report:?}");
+    }
+}
+
 #[test]
 fn reinitialising_the_first_member_as_a_new_cluster_does_not_disrupt_the_old_one() {
     for seed in 1..=share(10) {

@@ -256,6 +256,14 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     }
 }
 
+/// Returns the ledger of the cluster that this node belongs to, like [`checker_of`].
+pub(crate) fn ledger_of(world: &World, node: usize) -> &Ledger {
+    match &world.former {
+        Some(former) if world.hosts[node].is_former => &former.ledger,
+        _ => &world.clerks.ledger,
+    }
+}
+
 /// The state of the invariant checks for a second cluster: one that was lost, or one that was
 /// founded by mistake.
 #[derive(Default)]

@@ -4,6 +4,7 @@
 use node::TooOld;
 
 use crate::faults::effects::Effect;
+use crate::faults::lost_majority::ledger_of;
 use crate::machine::process;
 use crate::report::failure::must;
 use crate::report::trace::record;
@@ -16,7 +17,7 @@ const INSTALL_US: u64 = 50_000;
 /// Stops a node, and starts it with a program that supports this feature level.
 pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) {
     let host = &world.hosts[node];
-    let is_needed = host.program < world.clerks.ledger.levels.level;
+    let is_needed = host.program < ledger_of(world, node).levels.level;
     if host.program == level || world.calm && !is_needed {
         return;
     }
@@ -30,7 +31,7 @@ pub(crate) fn install(world: &mut World, node: usize, level: u16, down_us: u64) 
 /// that the error names.
 pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
     let program = world.hosts[node].program;
-    let pinned = world.clerks.ledger.levels.pinned;
+    let pinned = ledger_of(world, node).levels.pinned;
     let may_be = pinned.is_none_or(|pinned| program < pinned);
     must!(
         may_be,
@@ -46,7 +47,7 @@ pub(crate) fn is_too_old(world: &mut World, node: usize, error: &TooOld) {
 /// upgrade.
 pub(crate) fn refused_as_too_old(world: &mut World, node: usize, message: &str) {
     let program = world.hosts[node].program;
-    let level = world.clerks.ledger.levels.level;
+    let level = ledger_of(world, node).levels.level;
     must!(
         program < level,
         "a version that supports the cluster's level must be accepted",
