@@ -159,7 +159,7 @@ pub(crate) struct Planner<'a> {
     addresses: &'a Addresses,
     requires_tls: bool,
     tls_files: Option<tls::Files>,
-    /// Looked up only if an address turns out to be on loopback.
+    /// Looked up at most once, and at a start only if an address turns out to be on loopback.
     layout: OnceCell<Layout>,
 }
 
@@ -192,11 +192,16 @@ impl Plan {
 /// Where the other members are.
 #[derive(Default)]
 struct Layout {
+    /// The outcome of each member's lookup, in the order of `Addresses::others`.
+    lookups: Vec<Lookup>,
     /// The name of a member that is on another machine.
     elsewhere: Option<String>,
     has_local: bool,
     has_unresolved: bool,
 }
+
+/// The sockets that an address stands for, an error message, or `None` if the lookup took too long.
+type Lookup = Option<Result<Vec<SocketAddr>, String>>;
 
 impl<'a> Planner<'a> {
     pub(crate) fn new(addresses: &'a Addresses, tuning: &Tuning) -> Planner<'a> {
@@ -375,11 +380,11 @@ impl<'a> Planner<'a> {
         let others = &self.addresses.others;
         let own = self.addresses.announced_to_peers();
         let own_found = look_up_briefly(own).pop().flatten().and_then(Result::ok);
-        let is_spread = self.layout().elsewhere.is_some()
-            || own_found.is_some_and(|all| !all.iter().any(is_loopback));
-        let outcomes = look_up_briefly(others.iter().map(|(_, address)| address));
+        let layout = self.layout();
+        let is_spread =
+            layout.elsewhere.is_some() || own_found.is_some_and(|all| !all.iter().any(is_loopback));
         let mut remarks = Vec::new();
-        for ((name, address), outcome) in others.iter().zip(outcomes) {
+        for ((name, address), outcome) in others.iter().zip(&layout.lookups) {
             let has_own_host = own.is_some_and(|own| own.host() == address.host());
             let text = match outcome {
                 None => format!("the address of {name}: the lookup of {address} is slow or hangs"),
@@ -401,9 +406,9 @@ impl<'a> Planner<'a> {
     fn layout(&self) -> &Layout {
         self.layout.get_or_init(|| {
             let others = &self.addresses.others;
-            let outcomes = look_up_briefly(others.iter().map(|(_, address)| address));
-            let mut layout = Layout::default();
-            for ((name, _), outcome) in others.iter().zip(outcomes) {
+            let lookups = look_up_briefly(others.iter().map(|(_, address)| address));
+            let mut layout = Layout { lookups, ..Layout::default() };
+            for ((name, _), outcome) in others.iter().zip(&layout.lookups) {
                 let Some(Ok(all)) = outcome else {
                     layout.has_unresolved = true;
                     continue;
@@ -420,9 +425,7 @@ impl<'a> Planner<'a> {
 }
 
 /// Looks up addresses side by side. The outcome is `None` for those that take over `LOOKUP_MAX`.
-fn look_up_briefly<'a>(
-    addresses: impl IntoIterator<Item = &'a Address>,
-) -> Vec<Option<Result<Vec<SocketAddr>, String>>> {
+fn look_up_briefly<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> Vec<Lookup> {
     let deadline = Instant::now() + LOOKUP_MAX;
     let (sender, received) = channel();
     let mut outcomes = Vec::new();

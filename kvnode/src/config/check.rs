@@ -50,12 +50,16 @@ pub(crate) fn check(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
     let listed = Addresses::new(&addresses, name, listed);
     let stored = identity.as_ref().map(|identity| Addresses::of(&addresses, identity));
     let addresses = stored.as_ref().unwrap_or(&listed);
+    let planner = Planner::new(addresses, &tuning);
     if !service::is_run_by_node() {
         // The operator can correct `--cluster`, but not the list in the directory.
-        let members = if first_start.cluster.is_some() { &listed } else { addresses };
-        report(Planner::new(members, &tuning).remarks_on_others())?;
+        if first_start.cluster.is_some() && listed.others != addresses.others {
+            report(Planner::new(&listed, &tuning).remarks_on_others())?;
+        } else {
+            report(planner.remarks_on_others())?;
+        }
     }
-    match check_addresses(addresses, &tuning) {
+    match check_addresses(addresses, &planner, &tuning) {
         // Without a data directory, these may be the settings for another machine.
         Err(failure) if dir.is_none() => say(format_args!("warning: on this machine, {failure}")),
         outcome => outcome?,
@@ -92,8 +96,11 @@ fn check_directory(dir: &Path, args: &FirstStartArgs) -> Result<Option<Identity>
 
 /// Checks that the node could listen on its addresses, that the other members could connect, and
 /// that it would not be exposed without TLS. The node itself may use the ports.
-fn check_addresses(addresses: &Addresses, tuning: &Tuning) -> Result<(), Failure> {
-    let planner = Planner::new(addresses, tuning);
+fn check_addresses(
+    addresses: &Addresses,
+    planner: &Planner<'_>,
+    tuning: &Tuning,
+) -> Result<(), Failure> {
     let mut sockets: Vec<SocketAddr> = Vec::new();
     let mut remarks = Vec::new();
     for port in addresses.ports() {
