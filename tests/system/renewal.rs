@@ -61,6 +61,16 @@ fn a_renewal_keeps_the_hosts_purposes_and_key_of_each_certificate() {
 }
 
 #[test]
+fn a_certificate_names_each_host_once() {
+    let secure = Secure::prepare(1);
+    secure.certs(["node", "db1", "db1", "10.0.0.1", "DB1", "10.0.0.1"]);
+    assert_eq!(
+        owner(&secure, "node-db1"),
+        r#"Ok(Some("db1")) ["db1", "10.0.0.1"] [true, true, true]"#
+    );
+}
+
+#[test]
 fn only_the_certificates_that_are_named_and_due_are_renewed() {
     let secure = Secure::prepare(2);
     assert_eq!(renew(&secure, &["node-n2"]).1, ["node-n2"]);

@@ -5,6 +5,7 @@ mod issued; // copies of all certificates
 mod renew; // `kvnode certs renew`
 mod revoked; // keys that must not be signed again
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -48,7 +49,13 @@ struct Subject {
 impl Subject {
     /// Returns whom the certificate is for, in words.
     fn description(&self) -> String {
-        if self.hosts.is_empty() { self.name.clone() } else { self.hosts.join(", ") }
+        if self.hosts.is_empty() { self.name.clone() } else { self.distinct_hosts().join(", ") }
+    }
+
+    /// Returns the hosts without repetitions. A node's name, for example, is often its host, too.
+    fn distinct_hosts(&self) -> Vec<String> {
+        let mut seen = BTreeSet::new();
+        self.hosts.iter().filter(|host| seen.insert(host.to_ascii_lowercase())).cloned().collect()
     }
 }
 
@@ -190,7 +197,7 @@ fn sign(
     key: &KeyPair,
     ca_key: &KeyPair,
 ) -> Result<Date, Failure> {
-    let mut params = CertificateParams::new(subject.hosts.clone())
+    let mut params = CertificateParams::new(subject.distinct_hosts())
         .or_exit(Exit::Usage, || format!("no certificate can name {}", subject.description()))?;
     params.distinguished_name.push(DnType::CommonName, &*subject.name);
     if subject.is_node {
