@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use tests::cli::LONG_TIMEOUT;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{CommandOutput, host, process, programs, unique};
+use tests::{Cluster, CommandOutput, host, process, programs, unique};
 
 /// The script that runs docs/operate/containers.md with a Docker Engine of its own.
 const DOCKER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/containers/docker.sh");
@@ -49,6 +49,19 @@ fn a_killed_test_leaves_no_engine_and_no_control_group_behind() {
     script.kill().unwrap();
     script.wait().unwrap();
     wait_until("its control groups are gone", WAIT_MAX, || !has_groups());
+}
+
+/// A container cannot see the processes of another one, as under `docker compose run`.
+#[test]
+fn a_node_says_if_another_container_uses_its_directory() {
+    if host::lacks("userns", "a_node_says_if_another_container_uses_its_directory") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let mut second = programs::command("unshare");
+    second.args(["--map-root-user", "--pid", "--fork"]).arg(programs::kvnode());
+    second.args(["run", "--data-dir"]).arg(&cluster.nodes[0].data_dir);
+    CommandOutput::run(second, b"").expect_code(75).expect_output(&["in another container"]);
 }
 
 #[test]

@@ -183,6 +183,12 @@ pub(crate) fn refuse_earlier_build(dir: &Path) -> Result<(), Failure> {
 pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
     refuse_earlier_build(dir)?; // locking writes to the directory
     data::lock(dir).map_err(|error| match error {
+        // The kernel reports a process of another PID namespace as 0.
+        LockError::Held { pid: 0 } => Exit::InUse.with_message(format!(
+            "{} is in use by a process in another container, or outside this one: stop it first, \
+             or choose another --data-dir",
+            dir.display()
+        )),
         LockError::Held { pid } if let Some(service) = Service::of(dir) => {
             let dir = dir.display();
             let stop = service.systemctl("stop");
