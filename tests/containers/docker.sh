@@ -51,12 +51,18 @@ restart_in_another_network() {
 
 back_up_and_restore() {
     follow 'Back up and restore'
+    prints 600 stat --format=%a monday.backup
     kvcli put hello 'after the backup'
     mv monday.backup good.backup
     head --bytes=-1 good.backup > monday.backup
     paste 'Back up and restore' 2
     prints 'after the backup' kvcli get hello
     mv good.backup monday.backup
+    sed -i.good "s/kvraft:$version/kvraft:missing/" packaging/compose.yaml
+    paste 'Back up and restore' 2
+    prints 'after the backup' kvcli get hello
+    mv packaging/compose.yaml{.good,}
+    docker compose run -T n2 --version # its container stays, and refers to the volume
     follow 'Back up and restore' 2
     has_voters 3
     prints again kvcli get hello
@@ -85,6 +91,7 @@ grow_and_upgrade() {
     sed -i "s/kvraft:$version/kvraft:old/" packaging/compose.yaml
     found
     follow 'Add members'
+    follow 'Add members' 2
     has_voters 5
     ETCDCTL_DIAL_TIMEOUT=2m ETCDCTL_COMMAND_TIMEOUT=2m follow 'Start the gateway'
     prints "$old_version" docker compose exec n5 kvnode --version
