@@ -51,7 +51,9 @@ fn run(arguments: &[OsString], signals: &Interrupts) -> anyhow::Result<()> {
     let orders = inherited(orders, File::options().read(true))?;
     let report_pipe = inherited(report, File::options().write(true))?;
     prctl::set_name(&CString::new(NAME)?)?;
-    prctl::set_child_subreaper(true)?;
+    prctl::set_child_subreaper(true).context(
+        "cannot supervise the command: this kernel or emulator refuses PR_SET_CHILD_SUBREAPER",
+    )?;
     let mut command = Command::new(program);
     command.args(arguments);
     // On a terminal the command belongs to the shell's job, so prompts, pagers, Ctrl-C and Ctrl-Z
