@@ -31,7 +31,7 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     let level = old_admin.number("cluster level", "level");
     old_admin.run(&format!("cluster pin-level {level}"));
     old_admin.run(&format!("cluster history {HISTORY_BYTES}"));
-    let workload = Workload::start(&old_admin, &new_admin);
+    let workload = Workload::start(&old_admin, &new_admin, &new_admin);
     let mut test = Upgrade {
         cluster,
         versions: [&old; NODES],

@@ -63,7 +63,8 @@ fn run_cluster(native: &Version, arm64: &Version, seconds: u64) {
         versions: [native; NODES],
         old_admin: &native_admin,
         new_admin: &arm64_admin,
-        workload: Workload::start(&native_admin, &arm64_admin),
+        // QEMU 7.2 refuses PR_SET_CHILD_SUBREAPER, without which `kvcli` runs no command.
+        workload: Workload::start(&native_admin, &arm64_admin, &native_admin),
     };
     test.install(0, arm64);
     test.lead_and_send_snapshot(0, NODES - 1);

@@ -49,8 +49,9 @@ struct Shared {
 }
 
 impl Workload {
-    /// Starts the clients, half of them with the `kvcli` of each version.
-    pub(super) fn start(old_admin: &Kvcli, new_admin: &Kvcli) -> Workload {
+    /// Starts the clients, half of them with the `kvcli` of each version. The new half runs its
+    /// commands under a lock with the program of `new_supervisor`.
+    pub(super) fn start(old_admin: &Kvcli, new_admin: &Kvcli, new_supervisor: &Kvcli) -> Workload {
         let app = old_admin.as_user("app");
         app.run("put app/count 0");
         let lasting_lease = app.run("lease grant 1d");
@@ -64,9 +65,17 @@ impl Workload {
         let mut random = fastrand::Rng::with_seed(tests::host::seed());
         let mut clients = Vec::new();
         for number in 0..CLIENTS {
-            let admin = if number % 2 == 0 { old_admin.clone() } else { new_admin.clone() };
-            let app = admin.as_user("app");
-            let client = Client { number, admin, app, random: random.fork(), ops: Vec::new() };
+            let is_old = number % 2 == 0;
+            let admin = if is_old { old_admin } else { new_admin };
+            let supervisor = if is_old { old_admin } else { new_supervisor };
+            let client = Client {
+                number,
+                admin: admin.clone(),
+                app: admin.as_user("app"),
+                supervisor: supervisor.as_user("app"),
+                random: random.fork(),
+                ops: Vec::new(),
+            };
             let shared = Arc::clone(&shared);
             clients.push(std::thread::spawn(move || client.work(&shared)));
         }
@@ -113,6 +122,8 @@ struct Client {
     admin: Kvcli,
     /// A `kvcli` of the user `app`, who may use only the keys below `app/`.
     app: Kvcli,
+    /// A `kvcli` of the same user, which runs commands under a lock.
+    supervisor: Kvcli,
     random: fastrand::Rng,
     /// The client's recorded appends and reads, for the checker.
     ops: Vec<Op>,
@@ -147,7 +158,7 @@ impl Client {
     }
 
     fn use_locks(&self) {
-        let mut count = self.app.command("lock --wait 60s app/lock -- sh -ec");
+        let mut count = self.supervisor.command("lock --wait 60s app/lock -- sh -ec");
         count.arg(UNDER_LOCK);
         CommandOutput::run(count, b"").expect_code(0);
         self.app.try_run("lock --wait 0s app/held -- true").expect_code(1);
