@@ -84,11 +84,14 @@ impl Workload {
 
     /// Waits until every client has begun and finished another round.
     pub(super) fn wait_progress(&self) {
-        for rounds in &self.shared.rounds {
-            let goal = rounds.load(Ordering::Relaxed) + 2;
-            wait_until("a client makes progress", WAIT_MAX, || {
-                rounds.load(Ordering::Relaxed) >= goal
-            });
+        let before = self.shared.rounds.each_ref().map(|rounds| rounds.load(Ordering::Relaxed));
+        // Each round has its own timeout, because one can take a minute in an emulator.
+        for more in 1..=2 {
+            for (rounds, before) in self.shared.rounds.iter().zip(before) {
+                wait_until("a client makes progress", WAIT_MAX, || {
+                    rounds.load(Ordering::Relaxed) >= before + more
+                });
+            }
         }
     }
 
