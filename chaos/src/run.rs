@@ -471,6 +471,13 @@ fn comes_too_early(step: &Step, active: &[ActiveStep]) -> bool {
     active.iter().any(|running| running.end <= step.at)
 }
 
+/// Returns whether a run can leave out `step` without becoming inconclusive, because a fault like
+/// it has happened already.
+fn is_repetition(step: &Step, happened: &[Step]) -> bool {
+    let mut alike = happened.iter().filter(|earlier| earlier.fault.kind() == step.fault.kind());
+    alike.any(|earlier| earlier.fault.deposes() || !step.fault.deposes())
+}
+
 /// A scheduled fault that has been injected and not yet healed.
 struct ActiveStep {
     until: Instant,
@@ -544,6 +551,12 @@ impl Execution {
             while let Some((number, step)) = due.next_if(|(_, step)| {
                 step.at <= began.elapsed() && !comes_too_early(step, &self.active)
             }) {
+                // The user has agreed to faults for the time of the run, however long nodes have
+                // taken to come back.
+                let is_overtime = scenario.scope.is_deployed && scenario.time <= began.elapsed();
+                if is_overtime && scenario.drawn && is_repetition(&step, &self.happened) {
+                    continue;
+                }
                 status_line.clear();
                 self.inject(number, &step, began, observer)?;
             }
@@ -929,6 +942,18 @@ mod tests {
         );
         assert!(!comes_too_early(&step, &[running(4 * second)]), "the plan has them together");
         assert!(!comes_too_early(&step, &[]));
+    }
+
+    #[test]
+    fn a_late_fault_is_a_repetition_only_if_the_verdict_does_not_need_it() {
+        let step = |words: [&str; 2]| {
+            let fault = Fault::parse(&words).expect("a fault");
+            Step { at: Duration::ZERO, hold: Duration::ZERO, fault, leader: None }
+        };
+        let happened = [step(["kill", "n1"])];
+        assert!(is_repetition(&step(["kill", "follower"]), &happened));
+        assert!(!is_repetition(&step(["kill", "leader"]), &happened));
+        assert!(!is_repetition(&step(["pause", "n1"]), &happened));
     }
 
     #[test]
