@@ -20,6 +20,10 @@ use super::faults::{Fault, Faults};
 
 /// How often a relay checks whether its node has started.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How long an attempt to connect to a node may take. On loopback it ends at once, unless the node
+/// is paused and its listen backlog is full. The kernel would then retry ever more rarely, so that
+/// the attempt could outlast the pause by a minute.
+const CONNECT_WAIT_MAX: Duration = Duration::from_millis(100);
 const BUFFER_LEN: usize = 64 << 10;
 
 /// The relay in front of one node.
@@ -64,26 +68,22 @@ impl Relay {
         }
     }
 
-    /// Whether the node runs. A paused node does, because the kernel accepts connections for it.
-    fn is_node_running(&self) -> bool {
-        TcpStream::connect(self.private).is_ok()
-    }
-
     /// Accepts connections until the node has ended.
     fn accept(self: &Arc<Relay>, listener: TcpListener) {
         let listener = Arc::new(listener);
         while let Ok((peer, _)) = listener.accept() {
-            let Ok(node) = TcpStream::connect(self.private) else { break };
             let relay = Arc::clone(self);
             let listener = Arc::clone(&listener);
             // An error ends only this connection.
-            std::thread::spawn(move || relay.carry(&peer, &node, &listener));
+            std::thread::spawn(move || relay.carry(&peer, &listener));
         }
         stop_listening(&listener);
     }
 
     /// Copies the bytes of one connection until either side closes it.
-    fn carry(&self, peer: &TcpStream, node: &TcpStream, listener: &TcpListener) -> io::Result<()> {
+    fn carry(&self, peer: &TcpStream, listener: &TcpListener) -> io::Result<()> {
+        let node = &TcpStream::connect_timeout(&self.private, CONNECT_WAIT_MAX)
+            .inspect_err(|_| self.stop_if_node_has_ended(listener))?;
         peer.set_nodelay(true)?;
         node.set_nodelay(true)?;
         let (sender, greeting) = read_greeting(peer)?;
@@ -95,11 +95,24 @@ impl Relay {
             });
             let _ = copy(node, peer, is_cut);
             // The peer dials again at once, and must already be refused if the node was killed.
-            if !self.is_node_running() {
-                stop_listening(listener);
-            }
+            self.stop_if_node_has_ended(listener);
             peer.shutdown(Shutdown::Both)
         })
+    }
+
+    fn stop_if_node_has_ended(&self, listener: &TcpListener) {
+        if !is_listening(self.private) {
+            stop_listening(listener);
+        }
+    }
+}
+
+/// Returns whether a process listens on this address, even if it is paused. Only an attempt to
+/// connect can tell, because the user may kill a node from another terminal.
+pub(super) fn is_listening(address: SocketAddr) -> bool {
+    match TcpStream::connect_timeout(&address, CONNECT_WAIT_MAX) {
+        Ok(_) => true,
+        Err(error) => error.kind() == io::ErrorKind::TimedOut,
     }
 }
 
@@ -107,7 +120,7 @@ impl Relay {
 /// and they then elect a new leader without waiting for a timeout.
 fn listen_while_node_runs(relay: &Weak<Relay>) {
     while let Some(relay) = relay.upgrade() {
-        if relay.is_node_running() {
+        if is_listening(relay.private) {
             let listener = TcpListener::bind(relay.public);
             relay.is_port_taken.store(listener.is_err(), Ordering::Relaxed);
             if let Ok(listener) = listener {
@@ -196,5 +209,26 @@ mod tests {
         assert_eq!(peer.read(&mut [0]).unwrap(), 0);
         let error = TcpStream::connect(public).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn a_relay_does_not_wait_for_a_paused_node_whose_backlog_is_full() {
+        let node = TcpListener::bind("127.0.0.1:0").unwrap();
+        // The relay's first check whether the node runs fills this backlog.
+        socket::listen(&node, socket::Backlog::new(0).unwrap()).unwrap();
+        let public = launcher::free_addresses(Ipv4Addr::LOCALHOST.into(), 1).unwrap()[0];
+        let _relay = Relay::start("n1", public, node.local_addr().unwrap(), Faults::default());
+        let mut peer = wait_for("the relay listens", WAIT_MAX, || {
+            TcpStream::connect(public).map_err(|error| error.to_string())
+        });
+        peer.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        assert_eq!(peer.read(&mut [0]).expect("the relay gives up this connection"), 0);
+
+        // The node resumes. The relay has not taken it for dead, and carries the next connection.
+        socket::listen(&node, socket::Backlog::MAXCONN).unwrap();
+        let mut peer = TcpStream::connect(public).unwrap();
+        peer.write_all(&[b'?'; 64]).unwrap();
+        let mut connections = node.incoming().map(Result::unwrap);
+        assert!(connections.any(|mut it| it.read_exact(&mut [0; 64]).is_ok()));
     }
 }

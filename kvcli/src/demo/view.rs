@@ -2,7 +2,6 @@
 //! logs.
 
 use std::collections::BTreeMap;
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
@@ -10,6 +9,7 @@ use anyhow::Context as _;
 
 use super::context::{DemoContext, status_clerk};
 use super::faults::{Advice, Fault, Faults};
+use super::relay::is_listening;
 
 /// The number of log entries that are shown.
 const ENTRIES_SHOWN: u64 = 10;
@@ -50,7 +50,7 @@ impl View {
         for ViewedNode { name, client_addr, .. } in &self.nodes {
             // The shell does not know yet of a node that was killed from another terminal.
             let has = |fault: &Fault| match fault {
-                Fault::Down => TcpStream::connect(client_addr).is_err(),
+                Fault::Down => !client_addr.parse().is_ok_and(is_listening),
                 other => self.faults.has(name, *other),
             };
             let faults = Fault::ALL.into_iter().filter(has);
