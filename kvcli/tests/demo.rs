@@ -501,10 +501,22 @@ fn a_leader_that_is_cut_off_is_replaced_and_gets_no_entries_until_it_is_healed()
     let findings = session.ask("doctor");
     assert_has(&findings, &format!(": {old} cannot reach")); // the cut holds in both directions
     assert_has(&findings, &format!("shell: \\heal {old}\n"));
+    assert_eq!(findings.matches(r"\heal").count(), 1, "{findings}");
 
     assert_has(&session.ask(r"\heal"), &format!("reconnected {old}: it has caught up"));
     assert_eq!(session.ask(r"\log").matches("put color").count(), 3);
     assert!(!session.ask(r"\status").contains("cut off"));
+    session.end();
+}
+
+#[test]
+fn healing_the_follower_means_the_follower_that_was_cut_off() {
+    let dirs = DemoDirs::new();
+    let (mut session, _) = TerminalSession::at_prompt(&dirs);
+    let said = session.ask(r"\partition follower");
+    let name = &said.split_once("cut off ").expect(&said).1[..2];
+    assert!(!said.contains("leads after"), "{said}");
+    assert_has(&session.ask(r"\heal follower"), &format!("reconnected {name}: it has caught up"));
     session.end();
 }
 

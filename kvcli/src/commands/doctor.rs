@@ -84,7 +84,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
         Mode::Json => document(out, &findings),
         Mode::Jsonl => findings.iter().try_for_each(|finding| document(out, finding)),
         _ if findings.is_empty() => writeln!(out, "nothing found"),
-        _ => findings.iter().try_for_each(|Finding { member, finding, next }| {
+        _ => findings.iter().enumerate().try_for_each(|(at, Finding { member, finding, next })| {
             let text = member
                 .iter()
                 .chain([finding])
@@ -92,6 +92,10 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
                 .collect::<Vec<_>>()
                 .join(": ");
             writeln!(out, "{text}")?;
+            // One fault of the demo causes several findings. Its cure follows the last of them.
+            if !in_demo.is_empty() && findings.get(at + 1).is_some_and(|it| it.next == *next) {
+                return Ok(());
+            }
             next.iter().try_for_each(|step| writeln!(out, "  {}", printable(step)))
         }),
     })?;

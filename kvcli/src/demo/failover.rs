@@ -21,7 +21,7 @@ const WRITING_MIN: Duration = Duration::from_millis(250);
 const APPENDS_EACH_MAX: usize = 16_000;
 /// How long the demo waits for its clients to make progress before it fails.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
-const KEY: &str = "appends";
+const KEY: &str = "journal";
 
 /// Kills the leader under load, measures the gap, checks the data, and restarts the node.
 pub(super) fn failover(demo: &mut DemoContext) -> anyhow::Result<()> {

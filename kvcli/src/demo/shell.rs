@@ -56,7 +56,7 @@ impl<'a> Controls<'a> {
     pub(crate) const HELP: &'static str = r"
   \status          the nodes: address, pid, role
   \log             the last entries of their logs, side by side
-  \kill NAME       SIGKILL to a node; NAME may be `leader` or `all`
+  \kill NAME       SIGKILL to a node; NAME may be `leader`, `follower` or `all`
   \restart NAME    start it again, on the same data
   \pause NAME      SIGSTOP: it keeps its connections, but does not answer
   \resume NAME     SIGCONT
@@ -74,10 +74,10 @@ impl<'a> Controls<'a> {
         [r"\status", r"\log", r"\help"].into_iter().chain(verbs).map(str::to_owned).collect()
     }
 
-    /// Returns the names of the nodes and the words `leader` and `all`, for tab completion.
+    /// Returns the names of the nodes and the words that stand for nodes, for tab completion.
     pub(crate) fn nodes(&self) -> Vec<String> {
         let names = self.demo.cluster.nodes.iter().map(|node| node.name.as_str());
-        names.chain(["leader", "all"]).map(str::to_owned).collect()
+        names.chain(["leader", "follower", "all"]).map(str::to_owned).collect()
     }
 
     /// Returns the client addresses of the nodes.
@@ -172,6 +172,10 @@ impl<'a> Controls<'a> {
                 let leader = former.map(|(at, _)| *at).or(leader);
                 vec![leader.context(r"there is no leader now; \status lists the nodes")?]
             }
+            "follower" => {
+                let follower = self.follower(verb, leader);
+                vec![follower.context(r"there is no follower now; \status lists the nodes")?]
+            }
             name => vec![self.demo.cluster.find(name)?],
         };
         let reasons = Vec::from_iter(nodes.iter().filter_map(|at| obstacle(self.demo, verb, *at)));
@@ -180,6 +184,19 @@ impl<'a> Controls<'a> {
             bail!(reasons.join("; "));
         }
         Ok(nodes)
+    }
+
+    /// Returns the node that `follower` stands for: one that got the fault which the verb ends
+    /// while it did not lead, or else a sound one that does not lead now.
+    fn follower(&self, verb: Verb, leader: Option<usize>) -> Option<usize> {
+        let was_hit = |at: &usize| match verb {
+            Verb::Begin(_) => false,
+            Verb::End(fault) => {
+                self.demo.has(*at, fault) && !self.former_leaders.contains(&(*at, fault))
+            }
+        };
+        let follows = |at: &usize| Some(*at) != leader && self.demo.is_sound(*at);
+        (0..NODES).find(was_hit).or_else(|| (0..NODES).find(follows))
     }
 }
 
@@ -196,9 +213,9 @@ fn parse(line: &str) -> Control {
         }
         (Some((_, verb, _)), [r"\heal"]) => Control::Nodes(*verb, "all".to_owned()),
         (Some((_, verb, _)), [_, name]) => Control::Nodes(*verb, (*name).to_owned()),
-        (Some((command, ..)), _) => {
-            Control::Wrong(format!("{command} needs the name of one node, `leader` or `all`"))
-        }
+        (Some((command, ..)), _) => Control::Wrong(format!(
+            "{command} needs the name of one node, `leader`, `follower` or `all`"
+        )),
         (None, _) => Control::Wrong(format!(r"{line}: not a command here; \help lists them")),
     }
 }
@@ -304,8 +321,8 @@ mod tests {
     #[test]
     fn invalid_commands_are_refused_with_a_reason() {
         for (line, why) in [
-            (r"\kill", r"\kill needs the name of one node, `leader` or `all`"),
-            (r"\kill n1 n2", r"\kill needs the name of one node, `leader` or `all`"),
+            (r"\kill", r"\kill needs the name of one node, `leader`, `follower` or `all`"),
+            (r"\kill n1 n2", r"\kill needs the name of one node, `leader`, `follower` or `all`"),
             (r"\log n1", r"\log takes no argument"),
             (r"\explode", r"\explode: not a command here; \help lists them"),
         ] {
