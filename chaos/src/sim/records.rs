@@ -70,7 +70,8 @@ pub(super) fn write(
     let recorded = recording.ops().len();
     let scope = format!(
         "Clients finished {requests} requests. The report counts the {recorded} that are checked \
-         for linearizability, and leaves out failed and stale reads, watches, leases and the like."
+         for linearizability. It leaves out stale reads, watches, leases and the like, and also \
+         reads that got no result, so only writes are counted as failed."
     );
     let about = json!({
         "title": "kvraft, simulated", "seed": seed, "replay": recipe.command(seed), "scope": scope,
