@@ -101,6 +101,9 @@ fn the_player_shows_next_index_and_match_index_and_is_legible_on_a_phone() {
     browser.evaluate("location.hash = 6");
     browser.shows(&["Step 6 of", "AppendEntries: term 1, prevLogIndex", "success true"]);
     assert_eq!(browser.evaluate(markers), "matchIndex 0, nextIndex 1, matchIndex -1, nextIndex 1");
+    browser.evaluate("location.hash = 8");
+    let commit = format!("leaderCommit {}", browser.evaluate("steps[1].focus"));
+    browser.shows(&["Step 8 of", &commit]);
 
     browser.evaluate("document.body.style.width = '390px'; stage.style.display = 'block'; draw()");
     let entry = browser.evaluate("document.querySelector('.entry').getBoundingClientRect().width");
@@ -134,6 +137,7 @@ fn the_story_player_responds_to_keys_buttons_and_the_slider() {
     browser.press("ArrowRight").shows(&["Step 2 of 18", "Play"]);
     browser.press("ArrowRight").shows(&["Step 3 of 18", "2 of 5", "Play"]);
     browser.press("End").shows(&["Step 18 of 18", "unknown"]);
+    assert_eq!(browser.evaluate("next.disabled && !back.disabled"), true);
     assert_eq!(copies(&mut browser, ".entry"), 0);
     for _ in 0..6 {
         browser.press("ArrowLeft");

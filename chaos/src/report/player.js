@@ -90,6 +90,12 @@ const positionOf = us => convert(us, moments, positions);
 const stops = steps.map(step => positionOf(step.at_us));
 flights.forEach(flight => flight.span = flight.us.map(positionOf));
 const labelled = flights.filter(flight => flight.label);
+// A story also lists the heartbeats from which a follower learns of a commit.
+function bringsCommit({ ends: [, to], us: [, arrives], text: words }) {
+  const commitAt = us => valueAt(nodes[to.slice(1) - 1], us).commit;
+  return words.startsWith('heartbeat:') && commitAt(arrives - 1) < commitAt(arrives);
+}
+const listed = flights.filter(flight => flight.label || isStory && bringsCommit(flight));
 // Single steps stop in the middle of each message, and at its arrival.
 const events = stops.concat(labelled.flatMap(({ span: [a, b] }) => [(a + b) / 2, b]))
   .sort((a, b) => a - b);
@@ -179,7 +185,9 @@ function drawLog(state, node, markers, { indexes, x, above, pitch }) {
   const role = voters ? `sees ${voters} voters` : state.role;
   const facts = [state.value && `x = ${clip(state.value, 6)}`, `commit ${state.commit}`]
     .filter(fact => fact);
-  const outOfView = markers.filter(([, index]) => !indexes.includes(index)).map(it => it.join(' '));
+  // There is no room for both names in full.
+  const outOfView = markers.filter(([, index]) => !indexes.includes(index))
+    .map(([name, index], _, all) => `${all[1] ? name.replace('Index', '') : name} ${index}`);
   const nameY = above ? -6 : 15;
   return group(0, 22 + above + pitch * node, { class: state.role },
     text(0, nameY, 'name left', `n${node + 1}`), text(28, nameY, 'left', role),
@@ -244,7 +252,7 @@ function drawLists(us, isWrong) {
     return html('div', {},
       `c${call.client}: ${sized(call.text)} → `, html('b', { class: kind }, sized(told)));
   }));
-  fill(byId('messages'), {}, labelled.filter(it => it.us[0] <= us).slice(-LINES).map(it =>
+  fill(byId('messages'), {}, listed.filter(it => it.us[0] <= us).slice(-LINES).map(it =>
     html('div', { class: it.us[1] <= us ? 'past' : '' },
       html('b', {}, it.ends.join(it.lost ? ' ✕ ' : ' → ')),
       sized(it.text).split(/(?<=,) /).map(field => [' ', html('span', {}, field)]))));
@@ -264,6 +272,11 @@ function draw() {
   byId('clock').textContent = `${((isStory ? us - from_us : us) / 1000).toFixed(1)} ms`;
   byId('slider').value = position;
   byId('player').classList.toggle('ended', position === stops.at(-1));
+  for (const [id, end] of Object.entries({ back: 0, earlier: 0, next: -1, later: -1 })) {
+    const isAtEnd = position === stops.at(end);
+    if (isAtEnd) byId(id).blur(); // a disabled button with the focus can swallow keys
+    byId(id).disabled = isAtEnd;
+  }
   byId('play').textContent = target === null ? 'Play' : 'Pause';
   fill(byId('net'), {}, [
     states.map((_, from) => states.map((_, to) => from !== to && drawLink(from, to, cut))),

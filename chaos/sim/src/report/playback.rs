@@ -62,6 +62,12 @@ impl Playback {
             leader.map(|(node, term)| (node, term, *from_us..to_us))
         })
     }
+
+    /// Returns how many messages with this label have arrived at a node so far.
+    pub(crate) fn arrivals(&self, node: usize, label: &str) -> usize {
+        let name = format!("n{}", node + 1);
+        self.flights.iter().filter(|it| it.ends[1] == name && it.label == label && !it.lost).count()
+    }
 }
 
 /// The state of a node as the HTML player shows it. A node that is down keeps its last state,

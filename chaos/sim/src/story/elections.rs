@@ -36,6 +36,8 @@ fn election(s: &mut Stage) -> Result<(), Unmet> {
     );
     s.until(|s| (N2..=N5).any(|node| !s.is(node, Follower, 1)))?;
     s.expect((N3..=N5).all(|node| s.is(node, Follower, 1)))?;
+    // A second pre-candidate would only distract. Rivals are the subject of the next story.
+    s.favour(&[N2]);
     s.say(
         "dissertation §9.6",
         &[

@@ -67,17 +67,25 @@ fn log_repair(s: &mut Stage) -> Result<(), Unmet> {
     );
     s.heal();
     let next_index = |raft: &raft::Raft| raft.progress().next().map(|(_, n1)| n1.next_index());
+    s.until_arrived(N1, &format!("have {}?", index.next().0))?;
+    s.say(
+        "§5.3",
+        &["The cut heals. n1 refuses AppendEntries, because its log does not match prevLogIndex \
+             and prevLogTerm."],
+    );
+    s.expect(s.is(N1, Follower, 3) && Some(index) < next_index(s.raft(N3)))?;
     s.until_at(N3, |raft| next_index(raft) == Some(index))?;
-    s.expect(s.is(N1, Follower, 3))?;
     s.say(
         "§5.3",
         &[
-            "The cut heals. n1 refuses AppendEntries, because its log does not match prevLogIndex \
-             and prevLogTerm.",
-            "So n3 moves nextIndex back to {i}, just after the last entry that they share, and \
-             sends from there.",
+            "The refusal says that n1 has term 1 there, so no entry of term 2 can match.",
+            "n3 moves nextIndex back to {i}, and asks with an empty AppendEntries whether the \
+             earlier entries agree.",
         ],
     );
+    s.until_at(N3, |raft| Some(index) < next_index(raft))?;
+    s.say("§5.3", &["They do, so n3 sends its entries from index {i} on."]);
+    s.expect(s.raft(N1).log().term_at(index) == Some(Term(1)))?;
     s.until_current(&[N1])?;
     s.say(
         "§5.3",
@@ -243,15 +251,17 @@ fn snapshot(s: &mut Stage) -> Result<(), Unmet> {
         ],
     );
     s.start(N3);
+    s.until_arrived(N3, "snapshot?")?;
+    s.say(
+        "§7, Figure 13",
+        &["n3 returns. The leader cannot send entry {i}, so it offers its snapshot with \
+             InstallSnapshot."],
+    );
+    s.expect(s.last(N3) < needed)?;
     s.until_at(N3, |raft| needed < raft.log().first_index())?;
     s.say(
         "§7, Figure 13",
-        &[
-            "n3 returns. The leader cannot send entry {i}, so it offers its snapshot with \
-             InstallSnapshot.",
-            "n3 replaces its state and its log. Its x jumps ahead, and skips the \
-             values in between.",
-        ],
+        &["n3 fetches it, and replaces its state and its log. Its x skips the values in between."],
     );
     s.focus = None;
     s.write(C1, "Z")?;

@@ -134,6 +134,15 @@ impl Stage {
         self.until(|s| holds(s.raft(node)) && !s.raft(node).has_ready())
     }
 
+    /// Waits until the next message with this label in the player arrives at a node.
+    #[track_caller]
+    pub(super) fn until_arrived(&mut self, node: usize, label: &str) -> Result<(), Unmet> {
+        let count =
+            |s: &Stage| s.world.playback.as_ref().expect("it is recorded").arrivals(node, label);
+        let before = count(self);
+        self.until(|s| before < count(s))
+    }
+
     /// Waits until these nodes have applied the whole log of the leader.
     #[track_caller]
     pub(super) fn until_current(&mut self, nodes: &[usize]) -> Result<(), Unmet> {

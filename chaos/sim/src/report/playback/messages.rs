@@ -52,9 +52,10 @@ fn describe_message(message: &Message) -> String {
                 AppendOutcome::Accepted { match_index } => {
                     format!("true, matchIndex {}", match_index.0)
                 }
-                AppendOutcome::Rejected { hint_index, .. } => {
-                    format!("false, the logs may agree up to index {}", hint_index.0)
-                }
+                AppendOutcome::Rejected { hint_index, hint_term, .. } => format!(
+                    "false, the logs may agree up to index {}, where the follower has term {}",
+                    hint_index.0, hint_term.0
+                ),
             };
             format!("AppendEntries reply: term {}, success {outcome}", term.0)
         }
