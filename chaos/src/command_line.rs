@@ -53,7 +53,8 @@ pub(crate) enum Command {
     /// pass also keeps the list of writes that each node applied: n1.applied.jsonl and so on.
     ///
     /// With --cluster, the run tests a cluster that you have deployed. It then shows its plan and
-    /// asks first, keeps its keys below a fresh prefix, and leaves a majority unless you allow more.
+    /// asks first, keeps its keys below a fresh prefix, and leaves a majority unless you allow
+    /// more.
     #[command(after_help = "Examples:\n  chaos run\n  chaos run --time 20s --nodes 3 --faults \
                             pause,partition --workload mixed --seed 7\n  chaos run --cluster \
                             chaos.toml --time 10m")]

@@ -5,8 +5,9 @@
 //! killed and restarted, every key is read again, and the recording of the clients is checked. A
 //! run that has not tested anything is inconclusive, never passed.
 //!
-//! The cluster is either started for the run, or has been deployed by somebody. In that case the run
-//! needs consent, keeps its keys below a prefix, and leaves a majority unless it is told otherwise.
+//! The cluster is either started for the run, or has been deployed by somebody. In that case the
+//! run needs consent, keeps its keys below a prefix, and leaves a majority unless it is told
+//! otherwise.
 
 mod admission; // the checks and the consent before a run on a deployed cluster
 mod applied; // the nodes' traces of applied writes

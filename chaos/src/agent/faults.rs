@@ -61,7 +61,8 @@ pub(crate) struct Label {
     /// The fault as it was requested, such as `pause leader`.
     pub(crate) fault: String,
     pub(crate) targets: Vec<String>,
-    /// For a network fault: what it does, and the names of the sender and the receiver of each link.
+    /// For a network fault: what it does, and the names of the sender and the receiver of each
+    /// link.
     pub(crate) links: Option<(Action, Vec<[String; 2]>)>,
 }
 
@@ -195,8 +196,8 @@ impl Faults {
     }
 
     /// Undoes this host's part of a fault, unless it is over, and returns its report. Returns
-    /// `None` if the host knows no such fault. Unless `start` is empty, it replaces the command that
-    /// starts the node, which the user may have corrected meanwhile.
+    /// `None` if the host knows no such fault. Unless `start` is empty, it replaces the command
+    /// that starts the node, which the user may have corrected meanwhile.
     pub(crate) fn end(&self, token: u64, start: &[String]) -> Result<Option<Report>, Failure> {
         end(&self.dir_of(token), start, |_| true)
     }
@@ -245,8 +246,8 @@ impl Record {
         self.deadline_ms().saturating_sub(uptime_ms())
     }
 
-    /// Returns the last report, if the part is over. It is not over if the node was started, but has
-    /// exited again before anybody saw it answer.
+    /// Returns the last report, if the part is over. It is not over if the node was started, but
+    /// has exited again before anybody saw it answer.
     fn last_report(&self) -> Option<Report> {
         let is_down = |victim: &Victim| victim.successor().is_none();
         let has_relapsed = || !self.is_closed && self.victim.as_ref().is_some_and(is_down);

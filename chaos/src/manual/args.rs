@@ -42,8 +42,8 @@ pub(crate) enum Command {
     /// as c1, kill, restart, pause and partition hit the commands of `chaos exec`. Exits 4 if there
     /// is no target at the moment, 5 if this host does not support the fault.
     ///
-    /// With --cluster, it shows its plan and asks first. There, --for waits for the end of the fault
-    /// and prints its effect, and a fault without --for ends after ten minutes at most.
+    /// With --cluster, it shows its plan and asks first. There, --for waits for the end of the
+    /// fault and prints its effect, and a fault without --for ends after ten minutes at most.
     #[command(after_help = inject_help())]
     Inject(InjectArgs),
     /// Undo all faults, or one by its number, and print the effect that each had.
@@ -71,7 +71,8 @@ pub(crate) struct DirArgs {
 
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
-    /// The file that describes a deployed cluster, to act on that one. See docs/testing/deployed.md.
+    /// The file that describes a deployed cluster, to act on that one. See
+    /// docs/testing/deployed.md.
     #[arg(id = "cluster", long, alias = "nodes", value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
 }

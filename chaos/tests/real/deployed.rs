@@ -1,5 +1,5 @@
-//! Tests faults and runs on clusters that chaos did not start, and that it reaches through a command
-//! for each host.
+//! Tests faults and runs on clusters that chaos did not start, and that it reaches through a
+//! command for each host.
 
 use tests::host;
 

@@ -1,4 +1,5 @@
-# The functions with which tests build their machines. They run in namespaces that end with the test.
+# The functions with which tests build their machines. They run in namespaces that end with the
+# test.
 
 cd /run/work
 [ ! -e endpoints ] || export KVCLI_ENDPOINTS=$(cat endpoints)
@@ -32,8 +33,8 @@ node() {
     [ -z "$4" ] || printf 'run = "%s"\n' "$4"
 }
 
-# cluster HOST1 HOST2 HOST3 [FIRST]: founds a cluster in this directory, and writes cluster.toml. Its
-# nodes run on the machines from number FIRST on, or without that on this machine.
+# cluster HOST1 HOST2 HOST3 [FIRST]: founds a cluster in this directory, and writes cluster.toml.
+# Its nodes run on the machines from number FIRST on, or without that on this machine.
 cluster() {
     local members="n1=$1:7217,n2=$2:7217,n3=$3:7217" first=${4:-} number=0 host
     for host in "$1" "$2" "$3"; do

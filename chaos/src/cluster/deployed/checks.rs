@@ -47,7 +47,8 @@ impl Deployed {
         let answers = self.ask_nodes();
         let mut statuses: Vec<&NodeStatus> = Vec::new();
         for (host, answer) in self.hosts.iter().zip(&answers) {
-            let (name, client) = (host.name(), &host.entry.client);
+            let name = host.name();
+            let client = &host.entry.client;
             match answer {
                 Some(Err(error @ (ClerkError::Refused { .. } | ClerkError::Denied { .. }))) => {
                     return Err(wrong(format!(
@@ -73,8 +74,8 @@ impl Deployed {
             status.cluster_id != newest.cluster_id || origins.is_some_and(|(a, b)| a != b)
         };
         if let Some(foreign) = statuses.iter().find(is_foreign) {
-            let (a, b) = (&newest.name, &foreign.name);
-            return Err(wrong(format!("{a} and {b} belong to different clusters")));
+            let names = format!("{} and {}", newest.name, foreign.name);
+            return Err(wrong(format!("{names} belong to different clusters")));
         }
         let members = BTreeMap::from_iter(newest.members.iter().map(|it| (it.name.as_str(), it)));
         if !members.keys().copied().eq(BTreeSet::from_iter(self.hosts.iter().map(Host::name))) {

@@ -447,12 +447,13 @@ def chaos_file(wanted):
         entry = dict(name=want["name"], client=address(want, "client_port"))
         entry["run"] = root_command(want["login"])
         lines += ["", "[[node]]"]
-        lines += [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in entry.items()]
+        for key, value in entry.items():
+            lines.append(f"{key} = {json.dumps(value, ensure_ascii=False)}")
     return "\n".join(lines) + "\n"
 
 
 def root_command(login):
-    """Returns the words that run another command as root on a host, by the way that Ansible takes."""
+    """Returns the words that run another command as root on a host, as Ansible does."""
     if login["connection"] == "local":
         return ["sudo"]
     words = ["ssh"] + shlex.split(login["options"])
