@@ -51,7 +51,7 @@ impl UnprivilegedUser {
         command
             .args(["--reuid=65534", "--regid=65534", "--clear-groups"])
             .arg(self.dir.path().join("chaos"));
-        command.args(words).current_dir(self.dir.path());
+        command.args(words).current_dir(self.dir.path()).env("TMPDIR", self.dir.path());
         command
     }
 
