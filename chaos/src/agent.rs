@@ -95,9 +95,11 @@ pub(crate) fn serve() -> Result<Exit, Failure> {
     // A login script may have printed half a line.
     writeln!(io::stdout())?;
     let (sender, lines) = mpsc::channel();
+    // A thread reads, because a read of standard input has no timeout.
     std::thread::spawn(move || {
         io::stdin().lock().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
+    // Another sends the heartbeats, which must go on while a request waits for a node to start.
     std::thread::spawn(|| {
         while writeln!(io::stdout()).is_ok() {
             // sleeps because a heartbeat is due at fixed times

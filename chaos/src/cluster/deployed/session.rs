@@ -54,6 +54,7 @@ impl Session {
         let output = command.stdout.take().expect("it is piped");
         let (sender, replies) = mpsc::channel();
         let theirs = Arc::clone(&shared);
+        // A thread answers the heartbeats, also while we wait for another host or for the user.
         std::thread::Builder::new()
             .name("agent".into())
             .spawn(move || theirs.read(output, &sender))?;
