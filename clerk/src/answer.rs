@@ -4,8 +4,8 @@ use std::io;
 
 use raft::{Index, NodeId};
 use wire::{
-    BackupPart, EventsPage, KeyRecord, LeaseKeys, LeaseStatus, LockClaim, NodeStatus, Query,
-    RangePage, Reply, User, WriteOutcome, Written,
+    BackupPart, EventsPage, KeyRecord, LeaseKeys, LeaseStatus, LockClaim, LogPage, NodeStatus,
+    Query, RangePage, Reply, User, WriteOutcome, Written,
 };
 
 use crate::core::ConnectionId;
@@ -36,6 +36,9 @@ impl Answer {
             }
             (Some(Query::Backup { part }), Reply::Backup(BackupPart { last: false, .. })) => {
                 next_here(Query::Backup { part: part + 1 })
+            }
+            (Some(Query::Base), Reply::Backup(BackupPart { last: false, .. })) => {
+                next_here(Query::Backup { part: 1 })
             }
             _ => None,
         };
@@ -76,7 +79,8 @@ pub(crate) fn is_result_of(request: &Request, reply: &Reply) -> bool {
             Query::Locks { .. } => matches!(reply, Reply::Locks { .. }),
             Query::Users => matches!(reply, Reply::Users { .. }),
             Query::WhoAmI | Query::WhoIs { .. } => matches!(reply, Reply::Caller { .. }),
-            Query::Backup { .. } => matches!(reply, Reply::Backup(_)),
+            Query::Backup { .. } | Query::Base => matches!(reply, Reply::Backup(_)),
+            Query::Log { .. } => matches!(reply, Reply::Log(_)),
         },
         Request::Status { .. } => matches!(reply, Reply::Status(_)),
         Request::ChangeMembers(_) | Request::PinLevel { .. } => {
@@ -251,6 +255,15 @@ impl FromAnswer for BackupPage {
             Reply::Backup(part) => {
                 Ok(BackupPage { part, next: answer.next.map(TypedRequest::new) })
             }
+            _ => Err(wrong_kind()),
+        }
+    }
+}
+
+impl FromAnswer for LogPage {
+    fn from_answer(answer: Answer) -> Result<Self, ClerkError> {
+        match answer.reply {
+            Reply::Log(page) => Ok(page),
             _ => Err(wrong_kind()),
         }
     }

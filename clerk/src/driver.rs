@@ -357,6 +357,12 @@ impl Driver {
         self.transport.core(0).cluster_id()
     }
 
+    /// Returns the origin of that cluster (a hash that tells apart clusters with the same id), once
+    /// a node has named it.
+    pub fn origin(&self) -> Option<u64> {
+        self.transport.core(0).origin
+    }
+
     /// Blocks until a submitted request has finished, and returns its answer.
     ///
     /// # Errors

@@ -4,8 +4,8 @@
 
 use raft::{Index, NodeId};
 use wire::{
-    EventsPage, EventsRead, LeaseId, LeaseKeys, LeaseStatus, LockClaim, MemberChange, NodeStatus,
-    OwnedOp, Query, RangeRead, TokenHash, Txn, User,
+    EventsPage, EventsRead, LeaseId, LeaseKeys, LeaseStatus, LockClaim, LogPage, MemberChange,
+    NodeStatus, OwnedOp, Query, RangeRead, TokenHash, Txn, User,
 };
 
 use crate::answer::{BackupPage, Identity, ListPage, Page, Records, WriteReply};
@@ -85,6 +85,16 @@ pub fn who_is(token: TokenHash) -> TypedRequest<Identity> {
 /// Builds a request for the first part of a new backup.
 pub fn backup() -> TypedRequest<BackupPage> {
     TypedRequest::new(Request::Read(Query::Backup { part: 0 }))
+}
+
+/// Builds a request for the first part of a base: a backup that includes the key history.
+pub fn base() -> TypedRequest<BackupPage> {
+    TypedRequest::new(Request::Read(Query::Base))
+}
+
+/// Builds a request for a page of the log entries after `after`, or for the position alone.
+pub fn log(after: Option<Index>) -> TypedRequest<LogPage> {
+    TypedRequest::new(Request::Read(Query::Log { after }))
 }
 
 /// Builds a request that runs a transaction.

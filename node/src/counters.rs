@@ -171,6 +171,7 @@ impl Outcome {
             | Reply::Status(_)
             | Reply::Members { .. }
             | Reply::Backup(_)
+            | Reply::Log(_)
             | Reply::Range(_)
             | Reply::Events(_)
             | Reply::LeaseKeys(_)

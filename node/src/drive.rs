@@ -288,7 +288,8 @@ impl Node {
             && let Some(read) = self.requests.reads.pop_ready()
         {
             let work_before = work(self);
-            if let Some((request, reply)) = self.answer(read, |client| outbox.free_capacity(client))
+            if let Some((request, reply)) =
+                self.answer(read, |client| outbox.free_capacity(client))?
             {
                 self.state.check_memory()?;
                 self.send_reply(&request, reply, self.replica.clock.now_us + sync_us, outbox);

@@ -24,6 +24,7 @@ mod node; // the whole node, without sockets
 mod other_clusters; // nodes of other clusters
 mod outbox; // where a node sends messages and replies
 mod peers; // frames from peers
+mod replay; // the state of the past, from a base and the entries after it
 mod replica; // one member of a Raft group
 mod requests; // requests of clients, pending and answered
 mod state; // the replicated state
@@ -40,6 +41,7 @@ pub use link::PeerLinks;
 pub use new_cluster::Survivor;
 pub use node::Node;
 pub use outbox::Outbox;
+pub use replay::Replay;
 pub use requests::audit::AuditRecord;
 pub use requests::request_id::ClientId;
 pub use requests::{audit, shares};

@@ -441,6 +441,14 @@ pub(crate) const OWED_READ_BYTES_MAX: u64 = 2 << 20;
 /// the disk fully.
 pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
 
+/// The time for which entries stay in memory after an archiver has asked for those before them. It
+/// asks several times as often. The cache of the store limits their size.
+pub(crate) const LOG_READER_ACTIVE_US: u64 = 1_000_000;
+
+/// Disk reads for archivers may take a node's time divided by this number while clients are active.
+/// That is more than for bookkeeping, because the entries must be read before they are compacted.
+pub(crate) const LOG_READER_TIME_PARTS: u64 = 5;
+
 /// The cap on the measured duration of a sync or read, when the pause before the next background
 /// disk operation is computed from it. Otherwise one stall of the disk would stop paced work for
 /// minutes.

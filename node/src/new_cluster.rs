@@ -8,14 +8,15 @@
 
 use std::io::Read;
 
-use data::{Disk, Identity, InitError, Options, SnapshotMeta};
+use data::{Disk, Identity, InitError, Options};
 use raft::{EntryId, HardState, Index};
-use wire::{Announce, LEVEL_MAX, Member, MemberRole};
+use wire::{Announce, Member, MemberRole};
 
-use crate::error::{NodeError, TooOld};
+use crate::error::NodeError;
 use crate::limits::{Bounds, SLICE_BYTES_MAX};
+use crate::replay::{apply_next, load_backup};
 use crate::state::members::Members;
-use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
+use crate::state::snapshot::{SliceStatus, StateEncoder};
 use crate::state::{Applied, State};
 use crate::stored::Stored;
 
@@ -46,12 +47,7 @@ impl Survivor {
         let mut state = state?.bounded(bounds);
         for index in state.last_applied().index.0 + 1..=store.last_index().0 {
             let entry = store.entry(Index(index))?;
-            let change = loop {
-                if let Some(change) = state.apply(Index(index), entry)? {
-                    break change;
-                }
-            };
-            TooOld::check(&state.level, level_max)?;
+            let change = apply_next(&mut state, entry, level_max)?;
             applied(&state, entry, &change);
         }
         Ok(Survivor { state, hard_state: HardState { voted_for: None, ..recovered.hard_state } })
@@ -66,12 +62,7 @@ impl Survivor {
         file: impl Read,
         progress: impl FnMut(u64),
     ) -> Result<(Survivor, backup::Summary), backup::Error> {
-        let mut loading = Loading::new(LEVEL_MAX);
-        let summary = backup::read(file, |record| loading.record(record).is_ok(), progress)?;
-        let last = EntryId { index: summary.position, ..EntryId::default() };
-        let mut state = loading
-            .finish(SnapshotMeta { last, time_ms: summary.cluster_time_ms })
-            .map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
+        let (mut state, summary) = load_backup(file, progress)?;
         state.members = Members::default();
         Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }

@@ -9,6 +9,7 @@ pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
 mod level; // the level of the cluster
+mod log_readers; // reads the log for archivers
 mod long_reads; // postpones saves for the pages of a list
 mod read_for_peers; // paces the reads for followers that are behind
 pub(crate) mod repair; // scrubs, repairs and refills
@@ -26,6 +27,7 @@ use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
 use history_limit::HistoryFit;
+use log_readers::LogReaders;
 use long_reads::LongReads;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
@@ -64,6 +66,7 @@ pub struct Replica {
     pub(crate) repairs: Repairs,
     pub(crate) bookkeeping: Bookkeeping,
     pub(crate) peer_reads: PeerReads,
+    log_readers: LogReaders,
     pub(crate) long_reads: LongReads,
     pub(crate) snapshots: Snapshots,
     /// The last measurement of a nearly full disk. `None` if there is plenty of space, or it is
@@ -146,6 +149,7 @@ impl Replica {
             repairs: Repairs::default(),
             bookkeeping: Bookkeeping::default(),
             peer_reads: PeerReads::default(),
+            log_readers: LogReaders::default(),
             long_reads: LongReads::default(),
             snapshots: Snapshots::new(now_us),
             space: None,
@@ -352,15 +356,16 @@ impl Replica {
         }
     }
 
-    /// Drops applied entries from memory, except those that a follower is about to get: reading
-    /// them again would wait for the disk.
+    /// Drops applied entries from memory, except those that a follower or an archiver is about to
+    /// get: reading them again would wait for the disk.
     pub(crate) fn evict(&mut self, applied: Index) {
         let sent = self
             .raft
             .progress()
             .filter(|(_, peer)| peer.is_replicating())
             .map(|(_, peer)| peer.next_index().prev());
-        self.store.evict(sent.fold(applied, Index::min));
+        let archived = self.log_readers.kept_after(self.clock.now_us);
+        self.store.evict(sent.chain(archived).fold(applied, Index::min));
     }
 
     /// Reacts to a change of the disk ids in the log, and refuses the peer `node` if it has greeted

@@ -9,6 +9,7 @@ mod cached; // writes of keys that clients cache
 mod callers; // who each client is
 mod forwarding; // requests that a follower passes to the leader
 mod history; // watches, and reads of the past
+mod log; // pages of the log, for archivers
 mod members; // requests for the cluster itself
 mod operators; // pending membership changes and transfers
 pub(crate) mod pending; // all pending requests
@@ -99,7 +100,9 @@ impl Node {
             caller,
             hold,
         };
-        if !matches!(request, Request::Status | Request::Members) {
+        // Monitors and archivers never stop asking, and nobody waits for them.
+        if !matches!(request, Request::Status | Request::Members | Request::Read(Query::Log { .. }))
+        {
             self.replica.peer_reads.client_asked(id.received_us);
         }
         let answer = match request {
@@ -305,7 +308,9 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
             (Resource::Watches, 2 * request.content_len())
         }
         Request::Read(query) if query.is_stale() => (Resource::LocalReads, query.content_len()),
-        Request::Read(Query::Backup { .. } | Query::ScanNext { .. }) => (Resource::LocalReads, 0),
+        Request::Read(Query::Backup { .. } | Query::Base | Query::ScanNext { .. }) => {
+            (Resource::LocalReads, 0)
+        }
         Request::Write { command } if is_renewal(command) => (Resource::Renewals, 0),
         // The reply to a renewal lacks the TTL, so the gateway reads that with each one.
         Request::Read(Query::LeaseKeys { from: None, .. }) => (Resource::Renewals, 0),

@@ -7,7 +7,7 @@ pub mod reasons; // why a node refuses a request
 pub mod status; // the status of a node
 pub mod watch; // changes of keys
 
-use query::{BackupPart, Query};
+use query::{BackupPart, LogPage, Query};
 use raft::{Index, NodeId};
 use reasons::{BusyReason, RejectedReason};
 use status::NodeStatus;
@@ -278,6 +278,8 @@ encoded! {
             /// history no longer reaches back to the transaction, so the results are lost.
             reads: Option<Vec<RangePage>> as Option<Many>,
         } = 32,
+        /// Entries of the log, in reply to `Query::Log`.
+        Log(LogPage) = 33,
     }
 
     /// The result of a write.

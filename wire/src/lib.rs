@@ -49,7 +49,7 @@ pub mod snapshot; // the content of a snapshot
 #[cfg(test)]
 mod tests; // tests that docs/reference/protocol.md agrees with the code
 
-pub use client::query::{BackupPart, Keys, Query};
+pub use client::query::{BackupPart, Keys, LogPage, Query};
 pub use client::range::{At, KeyRecord, RangePage, RangeRead, validate_range};
 pub use client::reasons::{BusyReason, RejectedReason};
 pub use client::status::{AwaitedSnapshot, HistoryStatus, MemberStatus, NodeStatus, RoleName};

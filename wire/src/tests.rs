@@ -114,6 +114,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
         crate::Origin,
         crate::Refuser,
         crate::BackupPart,
+        crate::LogPage,
         MemberAddress,
         Refused,
         RefusedReason,

@@ -69,7 +69,7 @@ impl Core {
                 self.finish(number, Err(ClerkError::PositionGone { oldest }));
             }
             (
-                Request::Read(Query::Events(_) | Query::Range { .. }),
+                Request::Read(Query::Events(_) | Query::Range { .. } | Query::Log { .. }),
                 Reply::PositionGone { oldest, .. },
             ) => self.try_next_server(number, attempt_id, id, Reason::PositionGone { oldest }),
             // Other nodes may have capacity for another watch.
@@ -456,6 +456,7 @@ fn name_of(reply: &Reply) -> &'static str {
         Reply::Written(_) => "written",
         Reply::Records { .. } => "records",
         Reply::Backup(_) => "backup",
+        Reply::Log(_) => "log",
         Reply::ScanLost => "scan lost",
         Reply::Status(_) => "status",
         Reply::Members { .. } => "members",

@@ -449,6 +449,7 @@ impl Shared {
             }
             Request::Read(Query::Backup { part }) => Some(self.backup_part(*part)),
             Request::Read(Query::ScanNext { scan }) => Some(self.page(*scan)),
+            Request::Read(Query::Base | Query::Log { .. }) => unreachable!("only archivers ask"),
         }
     }
 
@@ -711,5 +712,6 @@ fn name_of(request: &Request<'_>) -> String {
             Query::Range { view: false, .. } | Query::Events(_) | Query::LeaseKeys { .. },
         ) => "history".into(),
         Request::Read(Query::Locks { .. }) => "locks".into(),
+        Request::Read(Query::Base | Query::Log { .. }) => unreachable!("only archivers ask"),
     }
 }

@@ -90,7 +90,7 @@ fn a_new_member_answers_no_read_until_it_has_applied_the_entry_that_added_it() {
     node.replica.config.identity.node = NodeId(900);
     node.request(ClientId(1), 1, wire::Request::Read(Query::get_stale(b"k")), 0);
     let read = node.requests.reads.pop_ready().expect("a stale read needs no leader");
-    assert!(matches!(node.answer(read, |_| usize::MAX), Some((_, Reply::NotLeader { .. }))));
+    assert!(matches!(node.answer(read, |_| usize::MAX), Ok(Some((_, Reply::NotLeader { .. })))));
 }
 
 #[test]

@@ -163,6 +163,8 @@ impl<'a> Access<'a> {
                 self.need_claim(user, name, *token)
             }
             Query::Users | Query::Backup { .. } => need(user, Role::Admin, b""),
+            // These also hold the values that were overwritten or deleted.
+            Query::Base | Query::Log { .. } => need(user, Role::Admin, b""),
         }
     }
 

@@ -34,31 +34,55 @@ impl Backups {
         number: u64,
         clock: &ClusterClock,
     ) -> Reply {
-        if number == 0 {
-            self.close(state, client);
-            if self.0.len() >= BACKUPS_MAX {
-                return Reply::Busy { reason: BusyReason::Waiting };
-            }
-            // In an idle cluster the time of the last entry is long past, and would prolong leases.
-            let position = state.last_applied().index;
-            let time_ms = clock.now_ms();
-            let empty_part = BackupPart {
-                position,
-                time_ms,
-                total_len: state.snapshot_len_max() - state.history_bytes(),
-                last: false,
-                records: Vec::new(),
-            };
-            self.0.insert(
-                client,
-                Backup {
-                    encoder: StateEncoder::begin_backup(state),
-                    empty_part,
-                    next_part: 0,
-                    last_used_us: 0,
-                },
-            );
+        if number > 0 {
+            return self.next_part(state, client, number, clock);
         }
+        // In an idle cluster the time of the last entry is long past, and would prolong leases.
+        self.begin(state, client, StateEncoder::begin_backup, clock.now_ms(), clock)
+    }
+
+    /// Begins a base for an archive, and returns its part 0. Unlike a backup it includes the key
+    /// history, which decides the outcome of some later entries.
+    pub(crate) fn base(
+        &mut self,
+        state: &mut State,
+        client: ClientId,
+        clock: &ClusterClock,
+    ) -> Reply {
+        self.begin(state, client, StateEncoder::begin, state.time_ms(), clock)
+    }
+
+    fn begin(
+        &mut self,
+        state: &mut State,
+        client: ClientId,
+        begin_encoding: fn(&mut State) -> StateEncoder,
+        time_ms: u64,
+        clock: &ClusterClock,
+    ) -> Reply {
+        self.close(state, client);
+        if self.0.len() >= BACKUPS_MAX {
+            return Reply::Busy { reason: BusyReason::Waiting };
+        }
+        let encoder = begin_encoding(state);
+        let empty_part = BackupPart {
+            position: state.last_applied().index,
+            time_ms,
+            total_len: state.snapshot_len_max() - state.history_bytes() + encoder.history_bytes(),
+            last: false,
+            records: Vec::new(),
+        };
+        self.0.insert(client, Backup { encoder, empty_part, next_part: 0, last_used_us: 0 });
+        self.next_part(state, client, 0, clock)
+    }
+
+    fn next_part(
+        &mut self,
+        state: &mut State,
+        client: ClientId,
+        number: u64,
+        clock: &ClusterClock,
+    ) -> Reply {
         let Some(backup) = self.0.get_mut(&client).filter(|backup| backup.next_part == number)
         else {
             return Reply::ScanLost;

@@ -271,6 +271,7 @@ pub(crate) fn reply_work(reply: &Reply) -> usize {
                 pages.iter().flat_map(|page| &page.records).map(|record| record.encoded_len()).sum()
             }
             Reply::LeaseKeys(page) => page.keys.iter().map(|key| 4 * STEP_WORK + key.len()).sum(),
+            Reply::Log(page) => page.entries.len(),
             Reply::Status(_) => 16 * REQUEST_WORK,
             _ => 0,
         }

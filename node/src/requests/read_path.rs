@@ -1,6 +1,7 @@
 //! The path of a read: it waits for an index or a change, then for buffer capacity for its reply.
 //! It is authorized last, so that the roles at the time of the answer decide.
 
+use data::StoreError;
 use raft::{Index, ReadError};
 use wire::limits::{LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
@@ -138,25 +139,26 @@ impl Node {
 
     /// Makes the reply to a read, or returns `None` if the read must wait. Reads of a client with a
     /// full output buffer are parked, because short requests must not fill the memory with values.
+    /// Fails if the disk fails.
     pub(crate) fn answer(
         &mut self,
         read: WaitingRead,
         free_capacity: impl FnOnce(ClientId) -> usize,
-    ) -> Option<AddressedReply> {
+    ) -> Result<Option<AddressedReply>, StoreError> {
         self.state.keyspace.assert_between_entries();
         if !read.request.account().may_work() {
             self.requests.deferred_of(read.request.account()).reads.push(read);
-            return None;
+            return Ok(None);
         }
         let free_capacity = free_capacity(read.request.client);
         if free_capacity < usize::MAX && self.answer_len_max(&read.wanted) > free_capacity {
             self.requests.shares.charge(read.request.account(), REQUEST_WORK);
             self.requests.reads.park(read);
-            return None;
+            return Ok(None);
         }
         let reply = match &read.wanted {
             Wanted::Query(query) => {
-                let reply = self.reply_to_query(&read.request, query);
+                let reply = self.reply_to_query(&read.request, query)?;
                 if let Some(has_next) = has_next_local_page(query, &reply) {
                     self.replica.long_reads.page_sent(
                         read.request.client,
@@ -170,17 +172,17 @@ impl Node {
             Wanted::Denial(reply, term) if *term == self.replica.raft.term() => (**reply).clone(),
             Wanted::Denial(..) => self.not_leader(),
         };
-        Some((read.request, reply))
+        Ok(Some((read.request, reply)))
     }
 
-    fn reply_to_query(&mut self, request: &RequestId, query: &Query) -> Reply {
+    fn reply_to_query(&mut self, request: &RequestId, query: &Query) -> Result<Reply, StoreError> {
         if let Some(denied) = self.deny_read(&request.caller, query) {
-            return denied;
+            return Ok(denied);
         }
         let position = self.state.last_applied().index;
         let clock = &self.replica.clock;
         let age_ms = if query.is_stale() { self.requests.staleness.ms(clock.now_us) } else { None };
-        match query {
+        Ok(match query {
             Query::Get { keys, .. } => self.records(keys, age_ms),
             Query::Range { view: true, read, .. } if read.can_use_view() => {
                 self.open_scan(request, read, age_ms)
@@ -206,7 +208,9 @@ impl Node {
             Query::Backup { part } => {
                 self.requests.backups.part(&mut self.state, request.client, *part, clock)
             }
-        }
+            Query::Base => self.requests.backups.base(&mut self.state, request.client, clock),
+            Query::Log { after } => self.log_page(*after)?,
+        })
     }
 
     fn claim(&self, claim: &ClaimId) -> Reply {
@@ -341,10 +345,11 @@ impl Node {
             }
             Query::WaitLock { .. } | Query::WhoAmI | Query::WhoIs { .. } => REPLY_OVERHEAD,
             Query::LeaseKeys { from: None, .. } => REPLY_OVERHEAD + size_of::<LeaseStatus>(),
-            Query::Backup { .. } => limits::PAGE_BYTES_MAX,
+            Query::Backup { .. } | Query::Base => limits::PAGE_BYTES_MAX,
             Query::Range { .. }
             | Query::ScanNext { .. }
             | Query::LeaseKeys { .. }
+            | Query::Log { .. }
             | Query::Locks { .. } => page_bytes_max,
             Query::Events(read) => self.changes_len(read),
             Query::Leases { .. } => {
@@ -371,7 +376,7 @@ fn has_next_local_page(query: &Query, reply: &Reply) -> Option<bool> {
             Query::Events(EventsRead { wait_ms: Some(0), bytes_max: None, .. }),
             Reply::Events(page),
         ) => Some(!page.is_last()),
-        (Query::Backup { .. }, Reply::Backup(part)) => Some(!part.last),
+        (Query::Backup { .. } | Query::Base, Reply::Backup(part)) => Some(!part.last),
         _ => None,
     }
 }

@@ -84,9 +84,9 @@ impl RequestKind {
         match request {
             Request::Write { .. } => RequestKind::Write,
             Request::Read(Query::Get { .. }) => RequestKind::Get,
-            Request::Read(Query::Range { .. } | Query::ScanNext { .. } | Query::Backup { .. }) => {
-                RequestKind::Scan
-            }
+            Request::Read(
+                Query::Range { .. } | Query::ScanNext { .. } | Query::Backup { .. } | Query::Base,
+            ) => RequestKind::Scan,
             Request::Read(Query::Events(_) | Query::WaitLock { .. }) => RequestKind::Watch,
             Request::Status
             | Request::Members
@@ -96,6 +96,7 @@ impl RequestKind {
             | Request::Read(
                 Query::Leases { .. }
                 | Query::LeaseKeys { .. }
+                | Query::Log { .. }
                 | Query::Users
                 | Query::WhoAmI
                 | Query::WhoIs { .. }

@@ -194,7 +194,7 @@ fn a_read_beyond_its_users_turn_is_answered_in_the_next_unless_the_client_is_gon
         let account = node.account(CLIENT);
         node.requests.shares.charge(&account, 1 << 20);
         let read = node.requests.reads.pop_ready().expect("a stale read needs no leader");
-        assert!(node.answer(read, |_| usize::MAX).is_none());
+        assert!(node.answer(read, |_| usize::MAX).unwrap().is_none());
         if !is_connected {
             node.requests.callers.remove(CLIENT);
         }

@@ -95,6 +95,30 @@ encoded! {
             /// The SHA-256 of the token.
             token: TokenHash,
         } = 12,
+        /// Reads the first part of a base for an archive: a backup that includes the key history,
+        /// so that later log entries can be applied to it. `Backup` reads the other parts.
+        Base = 13,
+        /// Reads applied entries of the log. It is a linearizable read. The reply is `Log`, or
+        /// `PositionGone` if this node no longer has the first of them.
+        Log {
+            /// The log index after which entries are wanted. `None`: no entries are wanted.
+            after: Option<Index>,
+        } = 14,
+    }
+
+    /// Consecutive entries of the log, and the state of the node that has read them.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct LogPage {
+        /// The log index of the last entry that the node has applied.
+        pub position: Index,
+        /// The digest of the node's state at `position`.
+        pub digest: u64,
+        /// The present wall time in milliseconds since 1970, or `None` while no majority of the
+        /// members' clocks agrees on it.
+        pub wall_ms: Option<u64>,
+        /// Whole entries, each with its header. They may end before `position`, and there may be
+        /// none while the node spares its disk.
+        pub entries: Vec<u8>,
     }
 
     /// One part of a backup, which a node sends in several replies.
@@ -180,7 +204,9 @@ impl Query {
             | Query::Users
             | Query::WhoAmI
             | Query::WhoIs { .. }
-            | Query::Backup { .. } => 0,
+            | Query::Backup { .. }
+            | Query::Base
+            | Query::Log { .. } => 0,
         }
     }
 
@@ -204,7 +230,9 @@ impl Query {
             | Query::Users
             | Query::WhoAmI
             | Query::WhoIs { .. }
-            | Query::Backup { .. } => Ok(()),
+            | Query::Backup { .. }
+            | Query::Base
+            | Query::Log { .. } => Ok(()),
         }
     }
 }

@@ -255,6 +255,8 @@ fn query() -> impl Strategy<Value = Query> {
                     Query::Backup { part: number },
                     Query::LeaseKeys { lease, from: Some(key) },
                     Query::WhoIs { token: TokenHash([7; 32]) },
+                    Query::Base,
+                    Query::Log { after: Some(index) },
                 ])
             }
         ),
@@ -497,6 +499,11 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
                 last,
                 records
             })
+        ),
+        (index(), any::<(u64, Option<u64>, Vec<u8>)>()).prop_map(
+            |(position, (digest, wall_ms, entries))| {
+                Reply::Log(wire::LogPage { position, digest, wall_ms, entries })
+            }
         ),
         (index(), vec(user(), 0..4)).prop_map(|(position, users)| Reply::Users { position, users }),
         text(MESSAGE_LEN_MAX).prop_map(|message| Reply::Unavailable { message }),

@@ -269,6 +269,9 @@ impl fmt::Display for ShowQuery<'_> {
                 write!(f, "lock --list {} after {after}", shown(from))
             }
             Query::Backup { part } => write!(f, "backup, part {part}"),
+            Query::Base => write!(f, "base"),
+            Query::Log { after: Some(after) } => write!(f, "log after {after}"),
+            Query::Log { after: None } => write!(f, "end of the log"),
             Query::Users => f.write_str("user list"),
             Query::WhoAmI => f.write_str("whoami"),
             Query::WhoIs { .. } => f.write_str("who has this token"),

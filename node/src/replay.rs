@@ -1,0 +1,149 @@
+//! Rebuilds the state of a past moment, by applying log entries to a base.
+//!
+//! A *base* is a backup that includes the key history. An ordinary backup would not do, because the
+//! history decides the outcome of some writes, such as those of `kvcli revert`.
+
+use std::io::{self, Read, Write};
+
+use data::SnapshotMeta;
+use raft::{ClusterId, EntryId, Index};
+use wire::snapshot::Dated;
+use wire::{EventsRead, KeyEvent, LEVEL_MAX};
+
+use crate::error::{NodeError, TooOld};
+use crate::limits::{Bounds, PAGE_BYTES_MAX, PAGE_STEPS_MAX};
+use crate::state::keyspace::past::Allowance;
+use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
+use crate::state::{Applied, State};
+
+/// A node's state machine outside of any node.
+pub struct Replay {
+    state: State,
+    cluster_id: ClusterId,
+    /// Whether the last applied entry has changed any key.
+    has_changed_keys: bool,
+}
+
+impl Replay {
+    /// Loads a base. `bounds` must be those of the cluster's nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the base cannot be read, is damaged or incomplete, or needs a newer program.
+    pub fn from_base(base: impl Read, bounds: Bounds) -> Result<Replay, backup::Error> {
+        // The members stay, because they decide whether an entry may raise the level.
+        let (state, summary) = load_backup(base, |_| {})?;
+        let cluster_id = summary.cluster_id;
+        Ok(Replay { state: state.bounded(bounds), cluster_id, has_changed_keys: false })
+    }
+
+    /// Returns the state after the last applied entry.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Returns the log index of the last applied entry.
+    pub fn position(&self) -> Index {
+        self.state.last_applied().index
+    }
+
+    /// Returns the digest that every node had at this position.
+    pub fn digest(&self) -> u64 {
+        self.state.content_digest()
+    }
+
+    /// Applies the next entry, which is given with its header.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the entry is malformed, or needs a newer program. The replay is then unusable.
+    pub fn apply(&mut self, entry: &[u8]) -> Result<(), NodeError> {
+        let added_bytes = self.state.keyspace.history.added_bytes();
+        apply_next(&mut self.state, entry, LEVEL_MAX)?;
+        self.has_changed_keys = added_bytes != self.state.keyspace.history.added_bytes();
+        // No client waits for a lock here.
+        self.state.keyspace.locks.take_changed();
+        Ok(())
+    }
+
+    /// Returns the changes that the last entry has made to the keys of `range`, whose position and
+    /// cursor are ignored. Returns `None` if they were too many for the key history.
+    pub fn last_changes(&self, range: &EventsRead) -> Option<Vec<KeyEvent>> {
+        let mut events = Vec::new();
+        if !self.has_changed_keys {
+            return Some(events);
+        }
+        let now = Dated { position: self.position(), wall_ms: 0 };
+        let mut read = range.clone();
+        read.since = Some(now.position.prev());
+        read.cursor = None;
+        loop {
+            let allowance = &mut Allowance { steps: PAGE_STEPS_MAX, bytes: PAGE_BYTES_MAX };
+            let page = self.state.keyspace.events(&read, now, allowance).ok()?;
+            read = read.after(&page);
+            events.extend(page.events);
+            if page.position == now.position {
+                return Some(events);
+            }
+        }
+    }
+
+    /// Writes the state as an ordinary backup that is dated `wall_ms`, except for its last bytes.
+    /// Those are returned with the summary, so the caller decides whether the backup becomes valid.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `out` fails, or if a value has changed in memory.
+    pub fn write_backup(
+        &mut self,
+        wall_ms: u64,
+        out: &mut dyn Write,
+    ) -> io::Result<(backup::Summary, Vec<u8>)> {
+        let time_ms = self.state.time_ms();
+        let mut writer = backup::Writer::new(self.cluster_id, self.position(), wall_ms, time_ms);
+        let mut encoder = StateEncoder::begin_backup(&mut self.state);
+        let mut records = Vec::new();
+        let mut bytes = Vec::new();
+        let mut status = SliceStatus::More;
+        while status == SliceStatus::More {
+            records.clear();
+            status = encoder.slice(&mut self.state, PAGE_BYTES_MAX, &mut records);
+            self.state.check_memory().map_err(io::Error::other)?;
+            writer.push(&records, &mut bytes).map_err(io::Error::other)?;
+            out.write_all(&bytes)?;
+            bytes.clear();
+        }
+        let summary = writer.finish(&mut bytes).map_err(io::Error::other)?;
+        Ok((summary, bytes))
+    }
+}
+
+/// Loads the state in a backup or base. `progress` gets the number of bytes that were read so far.
+pub(crate) fn load_backup(
+    file: impl Read,
+    progress: impl FnMut(u64),
+) -> Result<(State, backup::Summary), backup::Error> {
+    let mut loading = Loading::new(LEVEL_MAX);
+    let summary = backup::read(file, |record| loading.record(record).is_ok(), progress)?;
+    let last = EntryId { index: summary.position, ..EntryId::default() };
+    let state = loading
+        .finish(SnapshotMeta { last, time_ms: summary.cluster_time_ms })
+        .map_err(|_| backup::Error::Damaged { offset: summary.bytes })?;
+    Ok((state, summary))
+}
+
+/// Applies the whole of the entry that follows the state's last one. Fails if the entry is
+/// malformed, or raises the cluster's level above `level_max`.
+pub(crate) fn apply_next(
+    state: &mut State,
+    entry: &[u8],
+    level_max: u16,
+) -> Result<Applied, NodeError> {
+    let index = state.last_applied().index.next();
+    loop {
+        if let Some(applied) = state.apply(index, entry)? {
+            TooOld::check(&state.level, level_max)?;
+            return Ok(applied);
+        }
+    }
+}

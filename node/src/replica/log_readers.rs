@@ -1,0 +1,96 @@
+//! Reads the log for archivers, which follow it as clients.
+//!
+//! An archiver that keeps up is served from memory. One that is behind gets one short disk read for
+//! each request, and a pause after it while clients are active. The log is never kept on disk for
+//! an archiver, so a stalled one cannot fill the disk.
+
+use data::StoreError;
+use raft::Index;
+
+use crate::limits::{LOG_READER_ACTIVE_US, LOG_READER_TIME_PARTS, PACING_SYNC_US_MAX};
+use crate::replica::Replica;
+
+/// What a node remembers of the archivers' requests. It does not tell the archivers apart.
+#[derive(Default)]
+pub(super) struct LogReaders {
+    /// The lowest index up to which a request has read in the present period.
+    lowest: Option<Index>,
+    /// The same for the period before, whose archivers may not have asked again yet.
+    lowest_before: Option<Index>,
+    period_end_us: u64,
+    /// The end of the pause after the last disk read.
+    pause_until_us: u64,
+}
+
+impl LogReaders {
+    /// Returns the index after which an archiver is expected to ask for entries soon.
+    pub(super) fn kept_after(&mut self, now_us: u64) -> Option<Index> {
+        self.advance_period(now_us);
+        self.lowest.into_iter().chain(self.lowest_before).min()
+    }
+
+    fn has_read_until(&mut self, last: Index, now_us: u64) {
+        self.advance_period(now_us);
+        self.lowest = Some(self.lowest.map_or(last, |lowest| lowest.min(last)));
+    }
+
+    fn advance_period(&mut self, now_us: u64) {
+        if self.period_end_us <= now_us {
+            self.lowest_before = self.lowest.take();
+            self.period_end_us = now_us + LOG_READER_ACTIVE_US;
+        }
+    }
+}
+
+impl Replica {
+    /// Returns a page of the encoded entries after `after`, up to `last` at most. It is empty if
+    /// they are on disk, and the next read must wait. Returns `None` if this node no longer has the
+    /// first of them, or finds it damaged.
+    pub(crate) fn read_log(
+        &mut self,
+        after: Index,
+        last: Index,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        if after < last && !self.load_if_due(after.next())? {
+            return Ok(None);
+        }
+        let in_memory = self.store.in_memory();
+        let mut entries = Vec::new();
+        let mut read_until = after;
+        while read_until < last && in_memory.contains(read_until.next()) {
+            let entry = self.store.entry(read_until.next())?;
+            let page_len = entries.len() + entry.len();
+            if !entries.is_empty() && self.config.bounds.page_bytes_max < page_len {
+                break;
+            }
+            entries.extend_from_slice(entry);
+            read_until = read_until.next();
+        }
+        self.log_readers.has_read_until(read_until, self.clock.now_us);
+        Ok(Some(entries))
+    }
+
+    /// Brings the entries from `first` on into memory, unless the pause after the last read still
+    /// lasts. Returns false if that entry is dropped or damaged.
+    fn load_if_due(&mut self, first: Index) -> Result<bool, StoreError> {
+        if first < self.store.first_index() {
+            return Ok(false);
+        }
+        let now_us = self.clock.now_us;
+        let must_wait =
+            now_us < self.log_readers.pause_until_us && self.peer_reads.has_active_clients(now_us);
+        if must_wait || self.store.in_memory().contains(first) {
+            return Ok(true);
+        }
+        match self.measure_read(|replica| replica.store.read_ahead(first, 0)) {
+            Ok(((), read)) => {
+                let pause_us = LOG_READER_TIME_PARTS * read.took_us.min(PACING_SYNC_US_MAX);
+                self.log_readers.pause_until_us = now_us + pause_us;
+                Ok(true)
+            }
+            // The store has noted the damage for the repair, and other nodes have the entry.
+            Err(StoreError::Corrupt { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
