@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use clerk::internal::{Driver, FromAnswer, Overview, RequestNumber, TypedRequest};
 use clerk::{ClerkError, ResumeToken, Tried};
+use cli::escape;
 use interrupts::Interrupts;
 
 use crate::command_line::settings::{Settings, clerk, resume_command};
 use crate::command_line::sources::Origin;
 use crate::demo::Advice;
 use crate::failure::Failure;
-use crate::output::escape::escape;
 
 /// How long a request may take before a user on a terminal is told what it is waiting for.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(1);

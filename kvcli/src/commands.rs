@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 use bench::{BenchArgs, BenchError, BenchOp};
 use clerk::internal::{Records, Row, Verdict, requests};
 use clerk::{ClerkError, Condition, Reading};
+use cli::escape;
 use cli::words::quote;
 use wire::{MemberRole, Op, WriteError, WriteOutcome, Written};
 
@@ -38,7 +39,6 @@ use crate::command_line::{
 };
 use crate::failure::{Failure, request_failure};
 use crate::input::value::Source;
-use crate::output::escape::escape;
 use crate::output::terminal::Terminal;
 use crate::output::{self, say};
 

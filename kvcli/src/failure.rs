@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::io;
 
 use clerk::{ClerkError, Reason, ResumeToken};
+use cli::escape;
 use nix::sys::signal::Signal;
 
-use crate::output::escape::escape;
 use crate::output::json;
 
 /// Why a command did not succeed.

@@ -1,6 +1,5 @@
 //! Prints results in every output mode.
 
-pub(crate) mod escape; // escapes bytes for a terminal
 pub(crate) mod holder; // who holds a lease or a claim
 pub(crate) mod json; // the JSON output for scripts
 pub(crate) mod terminal; // size and colours of the terminal
@@ -11,7 +10,7 @@ use std::time::Duration;
 use clap::builder::styling::AnsiColor;
 use clerk::internal::{Overview, Row, Verdict};
 use clerk::{KeyRecord, Reading};
-use escape::escape;
+use cli::escape;
 use raft::Index;
 use serde::Serialize;
 use terminal::Terminal;

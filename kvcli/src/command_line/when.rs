@@ -1,8 +1,6 @@
 //! Parses a point in the past: a position, an age, or a date and time.
 
-use jiff::civil::{DateTime, Time};
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, ZonedDateTime};
+use jiff::ZonedDateTime;
 use wire::At;
 
 /// Parses the argument of an option such as `--at`. Fails with a message that lists the accepted
@@ -10,60 +8,11 @@ use wire::At;
 pub(crate) fn parse_at(text: &str) -> Result<At, &'static str> {
     let parse_time = |text: &str| match cli::parse_duration(text) {
         Ok(age) => Some(age.into()),
-        Err(_) => time(text, &ZonedDateTime::now())
+        Err(_) => cli::parse_time(text, &ZonedDateTime::now())
             .map(|time| At::WallMs(time.as_millisecond().try_into().unwrap_or(0))),
     };
     At::parse(text, parse_time).ok_or(
         "expected a position such as 4711, an age such as 10m, a time such as 14:30, 2027-01-31 \
          or 2027-01-31T14:30:00Z, or `now`",
     )
-}
-
-/// Parses a timestamp, a date or a time of day. Without an offset it is local.
-///
-/// A time without a date is today's, or yesterday's if today's is more than twelve hours ahead. So
-/// a typo or a wrong time zone does not take a revert back by a day.
-fn time(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
-    if let Ok(time) = text.parse() {
-        return Some(time);
-    }
-    let (text, zone) = match text.strip_suffix('Z') {
-        Some(text) => (text, &TimeZone::UTC),
-        None => (text, now.time_zone()),
-    };
-    if let Ok(time) = text.parse::<DateTime>() {
-        return zone.to_timestamp(time).ok();
-    }
-    let formats = ["%H:%M", "%H:%M:%S%.f"];
-    let time = formats.into_iter().find_map(|format| Time::strptime(format, text).ok())?;
-    // Look an hour ahead, so that a time just after the coming midnight counts as the future, too.
-    let today = zone.to_datetime(now.timestamp().checked_add(SignedDuration::from_hours(1)).ok()?);
-    let is_today = time.duration_since(today.time()) <= SignedDuration::from_hours(11);
-    let date = if is_today { today.date() } else { today.date().yesterday().ok()? };
-    zone.to_timestamp(date.to_datetime(time)).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_defaults_to_the_local_zone_and_to_today_or_yesterday() {
-        let now = "2027-01-31T10:00:00+02:00[+02:00]".parse().unwrap();
-        for (text, expected) in [
-            ("9:05", "2027-01-31T07:05:00Z"),
-            ("09:05:01.25", "2027-01-31T07:05:01.25Z"),
-            ("09:05:01Z", "2027-01-31T09:05:01Z"),
-            ("21:00", "2027-01-31T19:00:00Z"),
-            ("23:00", "2027-01-30T21:00:00Z"),
-            ("2027-01-02", "2027-01-01T22:00:00Z"),
-            ("2027-01-02 10:00", "2027-01-02T08:00:00Z"),
-            ("2027-01-02T10:00:00-05:00", "2027-01-02T15:00:00Z"),
-        ] {
-            assert_eq!(time(text, &now), expected.parse().ok(), "{text}");
-        }
-        for text in ["", "25:00", "2027-02-30", "10:00+05:00", "noon"] {
-            assert_eq!(time(text, &now), None, "{text}");
-        }
-    }
 }

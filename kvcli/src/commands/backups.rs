@@ -12,16 +12,15 @@ use anyhow::Context as _;
 use backup::{Summary, Writer};
 use clap::{Args, Subcommand};
 use clerk::internal::{Answer, BackupPage, Driver, requests};
-use cli::Progress;
+use cli::escape;
+use cli::{NewFile, NewFileError, Progress};
 use serde::Serialize;
-use tempfile::NamedTempFile;
 
 use crate::client;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{at_once, document, say};
 
 /// The latest Unix time that can be formatted: the last millisecond of the year 9999.
@@ -112,40 +111,18 @@ fn pipe(settings: &Settings) -> Result<Summary, Failure> {
     })
 }
 
-/// The number of bytes after which a backup file is synced while it is written. If a node uses the
-/// same disk, its syncs have to wait for them.
-const UNSYNCED_MAX: usize = 4 << 20;
-
 /// Writes a backup to a temporary file, and renames that to `path` when it is complete.
 fn save(path: &Path, force: bool, settings: &Settings) -> Result<Summary, Failure> {
-    match path.symlink_metadata() {
-        Ok(present) if !present.is_file() => {
-            return Err(Failure::Usage(format!(
-                "{} exists, and is not a regular file",
-                shown(path)
-            )));
-        }
-        Ok(_) if !force => return Err(already_exists(path)),
-        _ => {}
-    }
-    // Dropping it deletes the file.
-    let mut new = create_temporary(path).map_err(|error| cannot_write(path, error))?;
-    let mut unsynced = 0;
+    let failed = |error| match error {
+        NewFileError::Io(error) => cannot_write(path, error),
+        error => Failure::Usage(format!("{} {error}", shown(path))),
+    };
+    let mut file = NewFile::create(path, force).map_err(failed)?;
     let summary = fetch(settings, |bytes, _| {
-        let file = new.as_file_mut();
-        unsynced += bytes.len();
-        file.write_all(bytes).map_err(|error| cannot_write(path, error))?;
-        if unsynced >= UNSYNCED_MAX {
-            file.sync_data().map_err(|error| cannot_write(path, error))?;
-            unsynced = 0;
-        }
-        Ok(())
+        file.write_all(bytes).map_err(|error| cannot_write(path, error))
     })?;
-    match sync_and_rename(new, path, force) {
-        Ok(()) => Ok(summary),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(already_exists(path)),
-        Err(error) => Err(cannot_write(path, error)),
-    }
+    file.finish().map_err(failed)?;
+    Ok(summary)
 }
 
 /// Reads a backup from the cluster, and passes the bytes of its file to `out`.
@@ -211,36 +188,6 @@ fn encode(
     let summary = writer.finish(&mut bytes).map_err(unusable)?;
     out(&bytes, part.total_len)?;
     Ok(summary)
-}
-
-/// Creates a temporary file in the directory of `path`, which only this user can read.
-fn create_temporary(path: &Path) -> io::Result<NamedTempFile> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
-    let mut prefix = name.to_owned();
-    prefix.push(".");
-    tempfile::Builder::new().prefix(&prefix).suffix(".unfinished").tempfile_in(parent(path))
-}
-
-/// Syncs the temporary file, and renames it durably to `path`.
-fn sync_and_rename(new: NamedTempFile, path: &Path, force: bool) -> io::Result<()> {
-    new.as_file().sync_all()?;
-    if force {
-        new.persist(path)?
-    } else {
-        new.persist_noclobber(path)?
-    };
-    File::open(parent(path))?.sync_all()
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-fn already_exists(path: &Path) -> Failure {
-    Failure::Usage(format!(
-        "{} exists already: choose another name, or replace it with --force",
-        shown(path)
-    ))
 }
 
 fn cannot_write(path: &Path, error: io::Error) -> Failure {

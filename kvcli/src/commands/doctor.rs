@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use clerk::Reason;
 use clerk::internal::{Driver, Overview, Problem, Row, Verdict, VoterCount};
+use cli::escape;
 use serde::Serialize;
 use wire::client::health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use wire::client::status::NodeSetup;
@@ -18,7 +19,6 @@ use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
 use crate::demo::Advice;
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{document, election_timeouts, members_that_avoid_leading, say, size};
 
 /// The time between the two readings from which the rate of a node's clock is computed.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clerk::ClerkError;
 use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
+use cli::escape;
 use documents::{Granted, LeaseFields};
 use serde::Serialize;
 use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
@@ -16,7 +17,6 @@ use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{LeaseCommand, Mode, compact_duration};
 use crate::commands::history::reads::ask;
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::holder::Holder;
 use crate::output::{self, document, say};
 

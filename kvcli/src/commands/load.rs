@@ -15,6 +15,7 @@ use anyhow::Context;
 use clerk::internal::{Answer, Driver, Request, RequestNumber};
 use clerk::{ClerkError, Index, ResumeToken};
 use cli::Progress;
+use cli::escape;
 use nix::sys::signal::Signal;
 use wire::Written;
 use wire::limits::SESSION_WINDOW;
@@ -29,7 +30,6 @@ use crate::failure::{Failure, Unsettled, request_failure};
 use crate::input::byte_order_mark;
 use crate::input::line_reader::{Line, LineReader, ReaderMessage};
 use crate::input::lines::Pair;
-use crate::output::escape::escape;
 use crate::output::{self, say};
 
 /// The maximum number of lines in flight, which is as many writes as a session allows.

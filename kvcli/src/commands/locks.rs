@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use clerk::internal::{Driver, KeepAlive};
 use clerk::{ClerkError, LockClaim};
+use cli::escape;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;
@@ -15,7 +16,6 @@ use crate::client::interrupts::{Interrupts, terminating_signals};
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{LockArgs, Mode, compact_duration};
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{self, document, holder, json, say};
 use crate::supervisor::{AfterSignal, Order, Supervised, caught_signals};
 

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use clerk::internal::{Overview, Row, Verdict, requests};
 use cli::Service;
+use cli::escape;
 use cli::words::quote;
 use serde::Serialize;
 use wire::address::Address;
@@ -13,7 +14,6 @@ use crate::client;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{MemberCommand, Mode};
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{self, document, say};
 
 const COLUMNS: [&str; 6] =

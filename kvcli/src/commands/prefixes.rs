@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use clerk::internal::requests;
 use clerk::{RangeRead, Transacted};
+use cli::escape;
 use cli::words::quote;
 use serde::Serialize;
 use wire::OwnedOp;
@@ -15,7 +16,6 @@ use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
 use crate::commands::scans::{self, Streamed};
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{document, key_count, say, warn};
 
 #[derive(Serialize)]

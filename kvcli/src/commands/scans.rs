@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use clerk::internal::{Page, TypedRequest, requests};
 use clerk::{At, ClerkError, KeyRecord, Range, RangeRead};
+use cli::escape;
 use wire::Query;
 
 use self::pages::Scan;
@@ -18,7 +19,6 @@ use crate::command_line::{Mode, RangeArgs, ScanArgs};
 use crate::commands::history::reads;
 use crate::failure::{Failure, request_failure};
 use crate::input::lines;
-use crate::output::escape::escape;
 use crate::output::{self, Items, document, json, say};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use clerk::internal::{WriteReply, requests};
 use clerk::{ClerkError, Namespace};
+use cli::escape;
 use cli::words;
 use documents::{TxnError, TxnRequest, TxnResult, explain};
 use raft::Index;
@@ -20,7 +21,6 @@ use crate::command_line::{Mode, parse_lease, parse_ttl};
 use crate::exit::POSITION_GONE;
 use crate::failure::Failure;
 use crate::input::byte_order_mark;
-use crate::output::escape::escape;
 use crate::output::{self, Items, document, say};
 
 /// The maximum length of the input, in bytes. JSON may write each byte of a transaction as

@@ -10,6 +10,7 @@ use clap::Args;
 use clerk::internal::requests;
 use clerk::{KeyRecord, RangeRead};
 use cli::Progress;
+use cli::escape;
 use serde::Serialize;
 use wire::limits::{KEY_BYTES, LEASED_KEY_BYTES};
 
@@ -17,7 +18,6 @@ use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
 use crate::commands::{prefixes, scans};
 use crate::failure::Failure;
-use crate::output::escape::escape;
 use crate::output::{self, json, key_count, say, size};
 
 #[derive(Args, Debug)]

@@ -10,6 +10,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use clerk::internal::{Identity, requests};
 use clerk::{AccessToken, ClerkError};
+use cli::escape;
 use cli::words::quote;
 use data_encoding::HEXLOWER;
 use documents::text_or_base64;
@@ -23,7 +24,6 @@ use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::prefixes;
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{self, document, say, warn};
 
 #[derive(Args, Debug)]

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clerk::internal::{Overview, Verdict};
+use cli::escape;
 
 use crate::client::interrupts::Interrupts;
 use crate::client::shared_clerk::ClerkGuard;
@@ -11,7 +12,6 @@ use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
 use crate::failure::{Failure, request_failure};
 use crate::output;
-use crate::output::escape::escape;
 use crate::output::terminal::Terminal;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

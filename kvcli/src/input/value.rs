@@ -7,12 +7,12 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use anyhow::Context;
+use cli::escape;
 use cli::words::quote;
 use wire::limits::VALUE_LEN_MAX;
 
 use crate::command_line::Write;
 use crate::failure::Failure;
-use crate::output::escape::escape;
 
 /// The maximum length of a value from standard input that a resume command spells out.
 const REPEATED_LEN_MAX: usize = 1 << 10;

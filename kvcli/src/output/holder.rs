@@ -2,9 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use cli::escape;
 use serde::Serialize;
-
-use crate::output::escape::escape;
 
 #[derive(Serialize)]
 pub(crate) struct Holder {

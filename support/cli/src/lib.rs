@@ -1,19 +1,25 @@
 //! Command-line helpers that all programs share, such as tables, progress bars and shell quoting.
 
 mod duration; // times with a unit
+mod escape; // bytes as text that is safe to print
+mod new_file; // a file that appears only when it is complete
 mod pages; // manual pages and completions
 mod panics; // the exit code of a bug
 mod progress; // the progress of a long command
 mod service; // a node that the package runs
 pub mod settings_file; // settings in TOML
 mod table; // aligns columns
+mod time; // dates and times of day
 mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words
 
 pub use duration::parse_duration;
+pub use escape::escape;
+pub use new_file::{NewFile, NewFileError};
 pub use pages::write_pages_if_asked;
 pub use panics::exit_70_on_panic;
 pub use progress::Progress;
 pub use service::Service;
 pub use table::table;
+pub use time::parse_time;
 pub use variables::unknown_variables;

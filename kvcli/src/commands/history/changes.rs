@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::Args;
 use clerk::internal::requests;
 use clerk::{ClerkError, EventsRead, Index, KeyEvent, KeyRecord, RangeRead};
+use cli::escape;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use wire::Change;
@@ -16,7 +17,6 @@ use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
 use crate::commands::stored_key;
 use crate::failure::Failure;
-use crate::output::escape::escape;
 use crate::output::{self, document, json};
 
 /// The maximum number of rows that are buffered for a table. A longer table is printed in parts,

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use clap::Args;
 use clap::builder::styling::AnsiColor;
 use clerk::{At, Index, KeyRecord, RangeRead};
+use cli::escape;
 use documents::text_or_base64;
 use serde::Serialize;
 
@@ -15,7 +16,6 @@ use super::reads::Records;
 use crate::command_line::settings::Settings;
 use crate::command_line::{Mode, parse_at};
 use crate::failure::Failure;
-use crate::output::escape::escape;
 use crate::output::terminal::Terminal;
 use crate::output::{self, document, json};
 

@@ -18,6 +18,7 @@ use anyhow::Context as _;
 use clap::{ArgGroup, Args};
 use clerk::internal::requests;
 use clerk::{At, ClerkError, Index, LeaseId, RangeRead};
+use cli::escape;
 use cli::words::quote;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -30,7 +31,6 @@ use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
 use crate::commands::{operand, prefixes, stored_key};
 use crate::failure::{Failure, request_failure};
-use crate::output::escape::escape;
 use crate::output::{self, document, key_count, say};
 
 /// The maximum number of keys in the preview of a revert. `--dry-run` prints all.

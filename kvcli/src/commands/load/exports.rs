@@ -3,6 +3,7 @@
 
 use std::io::{self, BufReader, Read};
 
+use cli::escape;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
@@ -10,7 +11,6 @@ use serde_json::Value;
 use super::LoadArgs;
 use super::converted::invalid;
 use crate::input::lines::Pair;
-use crate::output::escape::escape;
 
 /// A key with its value and attributes, in an export of etcd or Consul. The names with capitals are
 /// those of Consul's HTTP API.

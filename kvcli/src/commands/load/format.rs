@@ -4,11 +4,12 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Cursor, Read, Seek as _, SeekFrom};
 
+use cli::escape;
+
 use super::converted::{Converted, invalid};
 use super::{LoadArgs, exports};
 use crate::commands::backups::shown;
 use crate::input::{byte_order_mark, lines};
-use crate::output::escape::escape;
 
 /// The maximum number of bytes that are read to recognise the format. A line with the longest key
 /// has its tab within them.

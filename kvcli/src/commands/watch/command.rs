@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 use std::time::Duration;
 
+use cli::escape;
 use data_encoding::BASE64;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
@@ -15,7 +16,6 @@ use super::signals::Signals;
 use crate::command_line::settings::Settings;
 use crate::failure::Failure;
 use crate::output;
-use crate::output::escape::escape;
 use crate::supervisor::{Order, Supervised};
 
 /// The time that the `--exec` command has to finish after a signal.

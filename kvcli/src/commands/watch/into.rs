@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clerk::internal::Driver;
 use clerk::{Range, Update, WatchOptions};
+use cli::escape;
 
 use super::command;
 use super::event::Event;
@@ -16,7 +17,6 @@ use crate::command_line::WatchArgs;
 use crate::command_line::settings::Settings;
 use crate::failure::Failure;
 use crate::output;
-use crate::output::escape::escape;
 
 /// The maximum number of warnings, per update of the watch, that name a key which cannot be written
 /// as a file.

@@ -9,12 +9,12 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use clerk::{Change, ChangeKind, KeyRecord};
+use cli::escape;
 use wire::checksum;
 
 use super::file_name::invalid_path_reason;
 use super::folder::{Folder, TEMPORARY};
 use super::list::List;
-use crate::output::escape::escape;
 
 /// The reason for skipping the key `a` while a key such as `a/b` exists.
 const IS_FOLDER: &str = "other keys are below it, so it is a folder";

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 
+use cli::escape;
 use nix::errno::Errno;
 use nix::unistd::write;
 
@@ -10,7 +11,6 @@ use super::signals::Signals;
 use crate::command_line::Mode;
 use crate::failure::Failure;
 use crate::output;
-use crate::output::escape::escape;
 use crate::output::json;
 
 /// The number of bytes that a writable pipe accepts atomically and without blocking (`PIPE_BUF`).

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use clerk::internal::{Driver, WatchState};
 use clerk::{ClerkError, Update, WatchOptions};
+use cli::escape;
 use raft::Index;
 
 use super::signals::Signals;
 use crate::command_line::settings::Settings;
 use crate::failure::{Failure, request_failure};
 use crate::output;
-use crate::output::escape::escape;
 
 /// How often an established watch retries a denied request, because a new token may not be in its
 /// file yet.

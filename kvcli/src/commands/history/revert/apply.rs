@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use clerk::internal::{Records, requests};
 use clerk::{ClerkError, KeyRecord, RejectedReason};
 use cli::Progress;
+use cli::escape;
 use serde::Serialize;
 use wire::{Op, TxnBuilder, WriteOutcome};
 
@@ -14,7 +15,6 @@ use crate::command_line::settings::Settings;
 use crate::commands::history::reads::ask;
 use crate::failure::Failure;
 use crate::output;
-use crate::output::escape::escape;
 
 /// The result of a revert: how many keys were reverted, and how many were skipped.
 #[derive(Default, Serialize)]

@@ -2,7 +2,7 @@
 
 /// Returns `bytes` as text that is safe to print. Backslashes, control characters and invalid UTF-8
 /// become `\\`, `\n`, `\t`, `\r` or `\xNN`.
-pub(crate) fn escape(bytes: &[u8]) -> String {
+pub fn escape(bytes: &[u8]) -> String {
     let mut escaped = Vec::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for text in chunk.valid().split_inclusive(is_escaped) {
