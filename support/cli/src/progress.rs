@@ -49,6 +49,12 @@ impl Progress {
         self.show(|time| bar(doing, done, total, time));
     }
 
+    /// Clears the progress line, and shows no further one.
+    pub fn hide(&mut self) {
+        self.clear();
+        self.shown = None;
+    }
+
     pub fn clear(&self) {
         if self.shown.is_some_and(|shown| shown != self.began) {
             let _ = write!(io::stderr(), "{CLEAR_LINE}");

@@ -1,0 +1,147 @@
+//! What the names in a cluster's folder say: which positions and times can be restored, and which
+//! objects are needed for that. It does no I/O.
+
+mod coverage; // ranges of positions without a hole
+pub(crate) mod prune; // the objects that no kept time needs
+#[cfg(test)]
+mod tests;
+pub(crate) mod timeline; // from times to positions
+
+use coverage::Coverage;
+use itertools::Itertools as _;
+use raft::Index;
+
+use crate::name::{BaseId, Cluster, KeyTag, Listed, LogName, Name, Object, PartName};
+
+/// The objects of one cluster, as a listing has found them.
+pub(crate) struct Catalog {
+    pub(crate) cluster: Cluster,
+    /// The log objects, sorted by their first and then their last position. Those of several
+    /// archivers overlap.
+    pub(crate) log: Vec<Object<LogName>>,
+    /// The bases that have all their parts, oldest first.
+    pub(crate) bases: Vec<Base>,
+    /// The bases that lack parts: they are being written or pruned, were abandoned, or are damaged.
+    pub(crate) incomplete: Vec<Base>,
+    pub(crate) damaged: Vec<Damaged>,
+    coverage: Coverage,
+}
+
+/// The parts of a base, sorted by their numbers.
+pub(crate) struct Base {
+    pub(crate) id: BaseId,
+    pub(crate) parts: Vec<Object<PartName>>,
+}
+
+/// An object that does not fit its name.
+#[derive(Clone)]
+pub(crate) struct Damaged {
+    pub(crate) path: String,
+    /// The last position that its name claims.
+    pub(crate) last: Index,
+}
+
+/// A range of positions, including both ends, that can all be restored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Stretch {
+    pub(crate) first: Index,
+    pub(crate) last: Index,
+}
+
+impl Stretch {
+    pub(crate) fn contains(&self, position: Index) -> bool {
+        self.first <= position && position <= self.last
+    }
+}
+
+impl Base {
+    /// Returns each part once. Two archivers may have begun the same base in the same millisecond.
+    pub(crate) fn distinct_parts(&self) -> impl Iterator<Item = Object<PartName>> {
+        self.parts.iter().copied().dedup_by(|one, other| one.name == other.name)
+    }
+
+    /// Returns whether the base has its last part, which is written last and deleted first.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.parts.last().is_some_and(|part| part.name.is_last)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.is_finished()
+            && self.distinct_parts().zip(0..).all(|(part, number)| part.name.number == number)
+    }
+}
+
+impl Catalog {
+    pub(crate) fn new(cluster: Cluster, listed: impl IntoIterator<Item = Listed>) -> Catalog {
+        let mut log = Vec::new();
+        let mut parts = Vec::new();
+        let mut damaged = Vec::new();
+        for listed in listed {
+            match listed {
+                Listed::Intact(Object { name: Name::Log(name), len }) => {
+                    log.push(Object { name, len })
+                }
+                Listed::Intact(Object { name: Name::Part(name), len }) => {
+                    parts.push(Object { name, len })
+                }
+                Listed::Damaged { path, last } => damaged.push(Damaged { path, last }),
+            }
+        }
+        log.sort_unstable();
+        parts.sort_unstable();
+        let (bases, incomplete) = parts
+            .chunk_by(|one, other| one.name.base == other.name.base)
+            .map(|parts| Base { id: parts[0].name.base, parts: parts.to_vec() })
+            .partition(Base::is_complete);
+        let coverage = Coverage::of(log.iter().map(|object| &object.name));
+        Catalog { cluster, log, bases, incomplete, damaged, coverage }
+    }
+
+    /// Returns all objects that fit their names.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = Object> {
+        let parts = self.bases.iter().chain(&self.incomplete).flat_map(|base| &base.parts);
+        parts.map(|part| Object::from(*part)).chain(self.log.iter().map(|log| Object::from(*log)))
+    }
+
+    /// Returns the catalog of only those objects that are encrypted for `key`.
+    pub(crate) fn of_key(&self, key: KeyTag) -> Catalog {
+        let objects = self.objects().filter(|object| object.name.key() == key);
+        Catalog::new(self.cluster, objects.map(Listed::Intact))
+    }
+
+    /// Returns the last position to which the log leads from `base` without a hole.
+    pub(crate) fn reach(&self, base: &Base) -> Index {
+        self.coverage.reach(base.id.position)
+    }
+
+    /// Returns the bases that are at or before `from`, and from which the log leads to `until`. The
+    /// newest comes first.
+    pub(crate) fn bases_for(&self, from: Index, until: Index) -> impl Iterator<Item = &Base> {
+        self.bases
+            .iter()
+            .rev()
+            .filter(move |base| base.id.position <= from && until <= self.reach(base))
+    }
+
+    /// Returns the ranges of positions that can be restored, in order. A gap lies between any two.
+    pub(crate) fn stretches(&self) -> Vec<Stretch> {
+        let stretches = self
+            .bases
+            .iter()
+            .map(|base| Stretch { first: base.id.position, last: self.reach(base) });
+        stretches.dedup_by(|earlier, later| earlier.last == later.last).collect()
+    }
+
+    /// Returns the last position that the log is known to have reached, even if only a damaged
+    /// object says so.
+    pub(crate) fn log_end(&self) -> Option<Index> {
+        let intact = self.log.iter().map(|object| object.name.last);
+        intact.chain(self.damaged.iter().map(|damaged| damaged.last)).max()
+    }
+
+    /// Returns whether the log goes on somewhere after a stretch has ended. A new base that the log
+    /// has not reached yet is no such gap.
+    pub(crate) fn has_gap(&self) -> bool {
+        self.stretches().first().is_some_and(|first| Some(first.last) < self.log_end())
+    }
+}

@@ -1,0 +1,174 @@
+use proptest::prelude::*;
+use raft::ClusterId;
+
+use super::prune::Pruning;
+use super::timeline::{Goal, Timeline};
+use super::*;
+
+const CLUSTER: Cluster = Cluster { id: ClusterId(1), origin: 2 };
+const KEY: KeyTag = KeyTag(1);
+
+/// Returns a log object whose time is given in seconds.
+fn log(after: u64, last: u64, time_s: impl Into<Option<u64>>) -> Object {
+    let time_ms = time_s.into().map(|time_s| 1000 * time_s);
+    let name =
+        LogName { after: Index(after), last: Index(last), time_ms, fingerprint: 0, key: KEY };
+    Object { name: Name::Log(name), len: 1 }
+}
+
+fn part(position: u64, begun_s: u64, number: u32, is_last: bool) -> Object {
+    let base = BaseId { position: Index(position), begun_ms: 1000 * begun_s, key: KEY };
+    Object { name: Name::Part(PartName { base, number, is_last }), len: 1 }
+}
+
+fn base(position: u64, begun_s: u64) -> Object {
+    part(position, begun_s, 0, true)
+}
+
+fn with_key(mut object: Object, key: KeyTag) -> Object {
+    match &mut object.name {
+        Name::Log(log) => log.key = key,
+        Name::Part(part) => part.base.key = key,
+    }
+    object
+}
+
+fn catalog(objects: &[Object]) -> Catalog {
+    Catalog::new(CLUSTER, objects.iter().copied().map(Listed::Intact))
+}
+
+fn stretches(objects: &[Object]) -> Vec<[u64; 2]> {
+    catalog(objects).stretches().iter().map(|stretch| [stretch.first.0, stretch.last.0]).collect()
+}
+
+/// Returns the positions between which the replay for a time stops.
+fn goal(objects: &[Object], time_s: u64) -> Result<[u64; 2], String> {
+    let goal = Timeline::of(&catalog(objects)).goal(1000 * time_s);
+    goal.map(|Goal { from, until, .. }| [from.0, until.0])
+}
+
+fn pruned(objects: &[Object], cutoff_s: u64) -> Vec<Object> {
+    let Pruning { first, then } = Pruning::plan(&catalog(objects), KEY, 1000 * cutoff_s);
+    [first, then].concat()
+}
+
+#[test]
+fn a_base_counts_only_with_all_its_parts() {
+    let parts = [part(5, 0, 0, false), part(5, 0, 1, false), part(5, 0, 2, true)];
+    assert_eq!(stretches(&parts), [[5, 5]]);
+    for missing in parts {
+        let rest: Vec<Object> = parts.into_iter().filter(|part| *part != missing).collect();
+        assert!(stretches(&rest).is_empty());
+    }
+}
+
+#[test]
+fn a_hole_in_the_log_is_a_gap_unless_another_archiver_covers_it() {
+    let one = [base(5, 0), log(0, 10, 10), log(20, 30, 30), base(25, 25)];
+    assert_eq!(stretches(&one), [[5, 10], [25, 30]]);
+    assert!(goal(&one, 20).unwrap_err().contains("has a gap from"));
+    let two = [&one[..], &[log(8, 22, 22)]].concat();
+    assert_eq!(stretches(&two), [[5, 30]]);
+    assert_eq!(goal(&two, 20), Ok([10, 22]));
+}
+
+#[test]
+fn a_base_that_the_log_has_not_reached_yet_is_no_gap() {
+    assert!(!catalog(&[base(5, 0), log(0, 10, 10), base(12, 12)]).has_gap());
+    assert!(catalog(&[base(5, 0), log(0, 10, 10), log(11, 12, 12)]).has_gap());
+}
+
+#[test]
+fn a_time_outside_the_archive_is_refused_and_an_idle_time_is_not() {
+    let objects = [log(0, 3, 3), base(5, 5), log(3, 10, 10), log(10, 10, 70)];
+    assert!(goal(&objects, 9).unwrap_err().contains("begins at 1970-01-01T00:00:10.000Z"));
+    assert_eq!(goal(&objects, 10), Ok([10, 10]));
+    assert_eq!(goal(&objects, 70), Ok([10, 10]));
+    assert!(goal(&objects, 71).unwrap_err().contains("end at 1970-01-01T00:01:10.000Z"));
+}
+
+#[test]
+fn a_time_at_which_the_clocks_disagreed_needs_a_position_unless_another_archiver_trusts_it() {
+    let one = [base(0, 0), log(0, 10, 10), log(10, 20, None), log(20, 30, 30), log(30, 40, 40)];
+    assert!(goal(&one, 25).unwrap_err().contains("Give a position from 10 to 30"));
+    assert_eq!(goal(&one, 35), Ok([30, 40]));
+    assert_eq!(goal(&[&one[..], &[log(5, 22, 22)]].concat(), 25), Ok([22, 30]));
+}
+
+#[test]
+fn a_time_that_has_occurred_twice_needs_a_position() {
+    let objects = [base(0, 0), log(0, 1, 10), log(1, 2, 50), log(2, 3, 30), log(3, 4, 70)];
+    assert!(goal(&objects, 40).unwrap_err().contains("twice"));
+    assert_eq!((goal(&objects, 20), goal(&objects, 60)), (Ok([1, 2]), Ok([3, 4])));
+}
+
+#[test]
+fn pruning_deletes_what_precedes_the_newest_base_before_the_cutoff() {
+    let old = [base(0, 0), part(3, 3, 0, false), log(0, 10, 10)];
+    let kept =
+        [base(15, 15), log(10, 20, 20), base(25, 25), part(26, 26, 0, false), log(20, 30, 30)];
+    let objects = [&old[..], &kept].concat();
+    assert_eq!(pruned(&objects, 29), old);
+    assert_eq!(pruned(&objects, 19), [part(3, 3, 0, false)]);
+    assert_eq!(pruned(&objects, 2), []);
+}
+
+#[test]
+fn pruning_keeps_the_last_state_however_old_it_is() {
+    let objects = [base(5, 0), log(5, 5, 1), base(5, 50), log(5, 5, 60)];
+    assert_eq!(pruned(&objects, 9999), [base(5, 0), log(5, 5, 1)]);
+}
+
+#[test]
+fn the_objects_of_another_key_stay_until_all_of_them_are_too_old() {
+    let other = [base(0, 0), log(0, 10, 10), log(10, 25, 25)].map(|it| with_key(it, KeyTag(2)));
+    let own = [base(15, 15), log(10, 20, 20), base(28, 28), log(20, 30, 30)];
+    let objects = [&other[..], &own].concat();
+    assert_eq!(pruned(&objects, 22), []);
+    assert!(other.iter().all(|object| pruned(&objects, 30).contains(object)));
+}
+
+/// Returns archives of two archivers with holes, untimed objects, idle times and broken bases. The
+/// cluster is at position `second / 3`, and the clocks may be set back by 20 s half way.
+fn archives() -> impl Strategy<Value = Vec<Object>> {
+    let logs = prop::collection::vec((0..100_u64, 0..30_u64, 0..8_u8), 0..40);
+    let bases = prop::collection::vec((0..100_u64, 0..4_u8), 0..6);
+    (logs, bases, any::<bool>()).prop_map(|(logs, bases, is_set_back)| {
+        let clock = |second: u64| if is_set_back && second > 50 { second - 20 } else { second };
+        let logs = logs.into_iter().map(|(from, length, dice)| {
+            log(from / 3, (from + length) / 3, (dice > 0).then_some(clock(from + length)))
+        });
+        let parts = bases.into_iter().flat_map(|(second, dice)| {
+            let parts = [
+                part(second / 3, clock(second), 0, false),
+                part(second / 3, clock(second), 1, true),
+            ];
+            parts.into_iter().take(if dice == 0 { 1 } else { 2 })
+        });
+        logs.chain(parts).collect()
+    })
+}
+
+proptest! {
+    #[test]
+    fn every_kept_time_can_be_restored_wherever_pruning_is_interrupted(
+        objects in archives(),
+        cutoff_s in 0..140_u64,
+        seed: u64,
+    ) {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let Pruning { mut first, mut then } = Pruning::plan(&catalog(&objects), KEY, 1000 * cutoff_s);
+        random.shuffle(&mut first);
+        random.shuffle(&mut then);
+        let mut rest = objects.clone();
+        for deleted in [first, then].concat() {
+            rest.retain(|object| *object != deleted);
+            prop_assert_eq!(stretches(&rest).last().map(|it| it[1]), stretches(&objects).last().map(|it| it[1]));
+            for time_s in cutoff_s + 1..140 {
+                let Ok([from, until]) = goal(&objects, time_s) else { continue };
+                prop_assert_eq!(goal(&rest, time_s), Ok([from, until]), "at {}", time_s);
+                prop_assert!(catalog(&rest).bases_for(Index(from), Index(until)).next().is_some());
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Finds the positions that belong to a time.
+//!
+//! The name of each log object gives a *point*: a position, and a time at which the cluster was
+//! there. Both the cluster's clocks and the archiver's have agreed on it. The times of single
+//! entries only decide between two neighbouring points, so a clock that was once wrong spoils
+//! nothing before or after.
+
+use raft::Index;
+
+use super::coverage::Coverage;
+use super::{Catalog, Stretch};
+use crate::limits::CLOCK_TOLERANCE_MS;
+use crate::time::shown;
+
+/// A position that can be restored, and a time at which the cluster was there.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Point {
+    pub(crate) position: Index,
+    pub(crate) time_ms: u64,
+}
+
+/// A span of time in which every moment can be restored.
+pub(crate) struct Span {
+    /// The points, sorted by position. There is at least one.
+    points: Vec<Point>,
+    /// The latest of their times. Those of two archivers may be slightly out of order.
+    pub(crate) last_ms: u64,
+    pub(crate) stretch: Stretch,
+}
+
+/// Where a replay stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Goal {
+    /// The position up to which all entries are applied.
+    pub(crate) from: Index,
+    /// The position after which none is.
+    pub(crate) until: Index,
+    /// In between, the replay stops before the first entry with a later time than this.
+    pub(crate) time_ms: u64,
+}
+
+/// The times that a catalog can restore.
+pub(crate) struct Timeline {
+    /// The spans, sorted by position.
+    pub(crate) spans: Vec<Span>,
+}
+
+impl Goal {
+    pub(crate) fn exactly(position: Index) -> Goal {
+        Goal { from: position, until: position, time_ms: u64::MAX }
+    }
+}
+
+impl Span {
+    pub(crate) fn first(&self) -> Point {
+        self.points[0]
+    }
+
+    pub(crate) fn last_position(&self) -> Index {
+        self.points[self.points.len() - 1].position
+    }
+}
+
+impl Timeline {
+    pub(crate) fn of(catalog: &Catalog) -> Timeline {
+        let names = || catalog.log.iter().map(|object| &object.name);
+        let trusted = Coverage::of(names().filter(|name| name.time_ms.is_some()));
+        let mut points: Vec<Point> = names()
+            .filter_map(|name| Some(Point { position: name.last, time_ms: name.time_ms? }))
+            .collect();
+        points.sort_unstable();
+        let stretches = catalog.stretches();
+        let mut spans: Vec<Span> = Vec::new();
+        for point in points {
+            let Some(&stretch) = stretches.iter().find(|it| it.contains(point.position)) else {
+                continue;
+            };
+            let continues = |span: &&mut Span| {
+                point.position <= trusted.reach(span.last_position())
+                    && span.last_ms <= point.time_ms + CLOCK_TOLERANCE_MS
+            };
+            match spans.last_mut().filter(continues) {
+                Some(span) => {
+                    span.points.push(point);
+                    span.last_ms = span.last_ms.max(point.time_ms);
+                }
+                None => spans.push(Span { points: vec![point], last_ms: point.time_ms, stretch }),
+            }
+        }
+        Timeline { spans }
+    }
+
+    /// Returns all points, sorted by position.
+    pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
+        self.spans.iter().flat_map(|span| span.points.iter().copied())
+    }
+
+    /// Returns the time up to which the newest state is known to have lasted.
+    pub(crate) fn end_ms(&self) -> Option<u64> {
+        self.spans.last().map(|span| span.last_ms)
+    }
+
+    /// Returns where to stop for the state at `time_ms`, or why the archive cannot tell.
+    pub(crate) fn goal(&self, time_ms: u64) -> Result<Goal, String> {
+        let has_time = |span: &&Span| (span.first().time_ms..=span.last_ms).contains(&time_ms);
+        match self.spans.iter().filter(has_time).collect::<Vec<_>>()[..] {
+            [span] => {
+                let first = span.first().position;
+                Ok(between(span.points.iter().copied(), time_ms, first, span.last_position()))
+            }
+            [] => Err(self.why_missing(time_ms)),
+            [..] => Err("the clocks were set back, so that time has occurred twice. Give a \
+                         position instead: `kvarchive changes` shows them"
+                .to_owned()),
+        }
+    }
+
+    /// Returns where `time_ms` lies, even in a gap or outside the archive, which ends at `end`.
+    pub(crate) fn rough_goal(&self, time_ms: u64, end: Index) -> Goal {
+        between(self.points(), time_ms, Index(0), end)
+    }
+
+    fn why_missing(&self, time_ms: u64) -> String {
+        let next = self.spans.partition_point(|span| span.last_ms < time_ms);
+        match (self.spans[..next].last(), self.spans.get(next)) {
+            (None, None) => "the archive has no time that can be restored".to_owned(),
+            (None, Some(first)) => {
+                format!("the archive begins at {}", shown(first.first().time_ms))
+            }
+            (Some(last), None) => format!(
+                "the archive's times end at {}. Leave out --at to get its latest state",
+                shown(last.last_ms)
+            ),
+            (Some(before), Some(after)) => {
+                let from = shown(before.last_ms);
+                let until = shown(after.first().time_ms);
+                if before.stretch != after.stretch {
+                    return format!(
+                        "the archive has a gap from {from} to {until}. Give one of these two times"
+                    );
+                }
+                format!(
+                    "the clocks of the nodes and the archiver disagreed from {from} to {until}. \
+                     Give a position from {} to {} instead: `kvarchive changes` shows them",
+                    before.last_position().0,
+                    after.first().position.0,
+                )
+            }
+        }
+    }
+}
+
+/// Returns the goal between the first point at or after `time_ms`, and the point before it. Where
+/// one of them is missing, `first` or `last` takes its place.
+fn between(points: impl Iterator<Item = Point>, time_ms: u64, first: Index, last: Index) -> Goal {
+    let mut from = first;
+    for point in points {
+        if time_ms <= point.time_ms {
+            return Goal { from, until: point.position, time_ms };
+        }
+        from = point.position;
+    }
+    Goal { from, until: last, time_ms }
+}

@@ -1,0 +1,96 @@
+//! The commands that read an archive, and how they choose a cluster.
+
+pub(crate) mod changes; // `kvarchive changes`
+pub(crate) mod extract; // `kvarchive extract`
+pub(crate) mod status; // `kvarchive status`
+pub(crate) mod verify; // `kvarchive verify`
+
+use itertools::Itertools as _;
+
+use crate::catalog::Catalog;
+use crate::catalog::timeline::Timeline;
+use crate::failure::{Exit, Failure};
+use crate::options::Source;
+use crate::replayer::Reader;
+use crate::target::Target;
+use crate::time::shown;
+
+/// Lists the clusters that `source` selects. The one that was saved last comes last. Fails if there
+/// is none.
+fn catalogs(target: &Target, source: &Source) -> Result<Vec<Catalog>, Failure> {
+    let clusters = target.clusters()?;
+    let beginning = source.cluster.as_deref().unwrap_or_default();
+    let mut catalogs = Vec::new();
+    for cluster in clusters.iter().filter(|cluster| cluster.to_string().starts_with(beginning)) {
+        let catalog = target.catalog(*cluster)?;
+        // A listing takes time, and an archiver that writes or prunes meanwhile can feign a gap.
+        catalogs.push(if catalog.has_gap() { target.catalog(*cluster)? } else { catalog });
+    }
+    catalogs.sort_by_cached_key(last_saved_ms);
+    match (&catalogs[..], &clusters[..]) {
+        ([], []) => Err(Exit::No.with_message(format!(
+            "{} holds no archive: name the same target as for `kvarchive run`",
+            target.shown
+        ))),
+        ([], _) => Err(Exit::Usage.with_message(format!(
+            "--cluster {beginning}: {} has only {}",
+            target.shown,
+            clusters.iter().join(", ")
+        ))),
+        _ => Ok(catalogs),
+    }
+}
+
+/// Returns the last time at which an archiver is known to have written to a cluster's folder.
+fn last_saved_ms(catalog: &Catalog) -> Option<u64> {
+    let bases = catalog.bases.iter().chain(&catalog.incomplete).map(|base| base.id.begun_ms);
+    bases.chain(catalog.log.iter().filter_map(|object| object.name.time_ms)).max()
+}
+
+/// Returns the only cluster for which `plan` succeeds, with that plan. If several fit, the user
+/// must choose, because the newest may be an empty cluster that was founded by mistake.
+fn choose<T>(
+    catalogs: &[Catalog],
+    plan: impl Fn(&Catalog) -> Result<T, String>,
+) -> Result<(&Catalog, T), Failure> {
+    let (mut fitting, reasons): (Vec<_>, Vec<_>) = catalogs
+        .iter()
+        .map(|catalog| match plan(catalog) {
+            Ok(plan) => Ok((catalog, plan)),
+            Err(why) if catalogs.len() == 1 => Err(why),
+            Err(why) => Err(format!("\n  cluster {}: {why}", catalog.cluster)),
+        })
+        .partition_result();
+    if fitting.len() > 1 {
+        return Err(several_clusters(fitting.iter().map(|(catalog, _)| *catalog)));
+    }
+    fitting.pop().ok_or_else(|| {
+        Exit::No.with_message(format!("that moment is not in the archive: {}", reasons.concat()))
+    })
+}
+
+/// Returns the error that asks the user to choose one of these clusters.
+fn several_clusters<'a>(catalogs: impl Iterator<Item = &'a Catalog>) -> Failure {
+    let mut message = "the target has several clusters. Choose one:".to_owned();
+    for catalog in catalogs {
+        let timeline = Timeline::of(catalog);
+        let times = match timeline.points().next().zip(timeline.end_ms()) {
+            Some((first, end_ms)) => format!("{} to {}", shown(first.time_ms), shown(end_ms)),
+            None => "no times".to_owned(),
+        };
+        let size = bytesize::ByteSize(catalog.objects().map(|object| object.len).sum());
+        message += &format!("\n  --cluster {}  ({times}, {size})", catalog.cluster);
+    }
+    Exit::Usage.with_message(message)
+}
+
+/// Warns of the objects that a successful replay could do without.
+fn warn_of_unusable(reader: &Reader<'_>) {
+    if let Some(first) = reader.unusable.first() {
+        crate::log(format_args!(
+            "warning: {} objects were skipped, because others hold the same. For example, {}",
+            reader.unusable.len(),
+            first.explain(reader.catalog.cluster),
+        ));
+    }
+}

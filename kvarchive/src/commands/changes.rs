@@ -1,0 +1,174 @@
+//! `kvarchive changes`: replays a part of the log, and lists what it did to keys.
+
+use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+
+use cli::escape;
+use node::Replay;
+use raft::{EntryHeader, Index};
+use wire::{Change, EventsRead, RangeRead};
+
+use crate::catalog::timeline::{Goal, Timeline};
+use crate::catalog::{Catalog, Stretch};
+use crate::failure::{Exit, Failure};
+use crate::keys::PrivateKeys;
+use crate::options::{ChangesArgs, Moment};
+use crate::replayer::Reader;
+use crate::target::Target;
+use crate::time::shown;
+
+/// The bytes of a value that are shown on a terminal.
+const SHOWN_VALUE_LEN_MAX: usize = 60;
+
+/// The part of the log that is listed.
+struct Bounds {
+    since: Goal,
+    until: Goal,
+}
+
+pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
+    let keys = PrivateKeys::read(&args.keys.key_file)?;
+    let target = Target::open(&args.source.target)?;
+    let catalogs = super::catalogs(&target, &args.source)?;
+    let (catalog, bounds) = super::choose(&catalogs, |catalog| bounds(catalog, args))?;
+    let mut reader = Reader::new(&target, &keys, catalog);
+    let mut printer = Printer::new(args);
+    let mut gaps = Vec::new();
+    let end = catalog.log_end().unwrap_or_default().min(bounds.until.until);
+    for stretch in catalog.stretches() {
+        let listed = list(&mut reader, stretch, &bounds, &mut printer);
+        reader.progress.clear();
+        printer.out.flush().map_err(Failure::of_output)?;
+        listed?;
+        if bounds.since.from <= stretch.last && stretch.last < end {
+            gaps.push(stretch.last.0.to_string());
+        }
+    }
+    super::warn_of_unusable(&reader);
+    let timeline = Timeline::of(catalog);
+    let is_doubtful = |object: &crate::name::Object<crate::name::LogName>| {
+        let name = object.name;
+        name.time_ms.is_none() && bounds.since.from.max(name.after) < end.min(name.last)
+    };
+    if catalog.log.iter().any(is_doubtful) {
+        crate::log("warning: a clock was wrong for a while. Choose by the values, not the times");
+    }
+    if let Some(Moment::WallMs(since_ms)) = args.since
+        && let Some(first) = timeline.points().next().filter(|first| since_ms < first.time_ms)
+    {
+        crate::log(format_args!("warning: the archive begins at {}", shown(first.time_ms)));
+    }
+    if !gaps.is_empty() {
+        return Err(Exit::Gap.with_message(format!(
+            "the list is incomplete, because the archive has a gap after position {}",
+            gaps.join(" and ")
+        )));
+    }
+    if printer.row_count == 0 {
+        return Err(Exit::No.with_message("none of these keys has changed in that time"));
+    }
+    Ok(())
+}
+
+/// Returns the part of a cluster's log that `args` select, or why it has nothing of that time.
+fn bounds(catalog: &Catalog, args: &ChangesArgs) -> Result<Bounds, String> {
+    let stretches = catalog.stretches();
+    let (first, last) =
+        stretches.first().zip(stretches.last()).ok_or("it has no complete base yet")?;
+    let timeline = Timeline::of(catalog);
+    let end = last.last.max(catalog.log_end().unwrap_or_default());
+    let goal = |moment| match moment {
+        Moment::Latest => Goal::exactly(end),
+        Moment::Position(position) => Goal::exactly(position.min(end)),
+        Moment::WallMs(time_ms) => timeline.rough_goal(time_ms, end),
+    };
+    let since = goal(args.since.unwrap_or(Moment::Position(Index(0))));
+    let until = goal(args.until.unwrap_or(Moment::Latest));
+    match (args.since, args.until, timeline.points().next().zip(timeline.end_ms())) {
+        (Some(Moment::WallMs(since_ms)), _, Some((_, end_ms)))
+            if end_ms < since_ms && end <= since.from =>
+        {
+            Err(format!("the archive ends at {}", shown(end_ms)))
+        }
+        (_, Some(Moment::WallMs(until_ms)), Some((start, _))) if until_ms < start.time_ms => {
+            Err(format!("the archive begins at {}", shown(start.time_ms)))
+        }
+        (Some(Moment::Position(position)), _, _) if end < position => {
+            Err(format!("the archive ends at position {}", end.0))
+        }
+        _ if until.until < first.first => {
+            Err(format!("the archive begins at position {}", first.first.0))
+        }
+        _ => Ok(Bounds { since, until }),
+    }
+}
+
+/// Prints the changes that lie both in `stretch` and within `bounds`.
+fn list(
+    reader: &mut Reader<'_>,
+    stretch: Stretch,
+    bounds: &Bounds,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let within = |goal: Goal| Goal {
+        from: goal.from.clamp(stretch.first, stretch.last),
+        until: goal.until.clamp(stretch.first, stretch.last),
+        ..goal
+    };
+    let since = within(bounds.since);
+    let until = within(bounds.until);
+    if until.until <= since.from {
+        return Ok(());
+    }
+    let mut replayer = reader.replay_for(Goal { until: since.until.max(until.until), ..since })?;
+    replayer.advance(since, |_, _| Ok(()))?;
+    // The rows would overwrite the progress line, and show the progress well enough.
+    replayer.reader.progress.hide();
+    replayer
+        .advance(until, |replay, header| printer.print(replay, header).map_err(Failure::of_output))
+}
+
+struct Printer {
+    out: BufWriter<StdoutLock<'static>>,
+    is_terminal: bool,
+    keys: EventsRead,
+    row_count: u64,
+}
+
+impl Printer {
+    fn new(args: &ChangesArgs) -> Printer {
+        let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+        let keys = EventsRead::watch(RangeRead::prefix(prefix), Index(0), 0);
+        let out = BufWriter::new(io::stdout().lock());
+        Printer { out, is_terminal: io::stdout().is_terminal(), keys, row_count: 0 }
+    }
+
+    /// Prints the changes that the last entry has made.
+    fn print(&mut self, replay: &Replay, header: &EntryHeader) -> io::Result<()> {
+        let Some(events) = replay.last_changes(&self.keys) else {
+            return self.row(replay.position(), header, "too-many", b"", b"");
+        };
+        for Change { position, kind, key, value, .. } in events.into_iter().map(Change::from) {
+            self.row(position, header, kind.name(), &key, &value)?;
+        }
+        Ok(())
+    }
+
+    fn row(
+        &mut self,
+        position: Index,
+        header: &EntryHeader,
+        event: &str,
+        key: &[u8],
+        value: &[u8],
+    ) -> io::Result<()> {
+        self.row_count += 1;
+        let value = match value.split_at_checked(SHOWN_VALUE_LEN_MAX) {
+            Some((beginning, [_, ..])) if self.is_terminal => escape(beginning) + "...",
+            _ => escape(value),
+        };
+        let time = shown(header.wall_ms);
+        writeln!(self.out, "{}\t{time}\t{event}\t{}\t{value}", position.0, escape(key))?;
+        if self.is_terminal { self.out.flush() } else { Ok(()) }
+    }
+}

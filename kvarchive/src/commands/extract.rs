@@ -1,0 +1,175 @@
+//! `kvarchive extract`: writes the state of one moment as an ordinary backup.
+
+use std::io::{self, IsTerminal as _, Write};
+
+use backup::Summary;
+use cli::{NewFile, NewFileError, Progress};
+use raft::Index;
+
+use crate::catalog::Catalog;
+use crate::catalog::timeline::{Goal, Timeline};
+use crate::failure::{Exit, Failure};
+use crate::keys::PrivateKeys;
+use crate::options::{ExtractArgs, Moment};
+use crate::replayer::Reader;
+use crate::target::Target;
+use crate::time::{self, shown};
+
+pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
+    let keys = PrivateKeys::read(&args.keys.key_file)?;
+    let mut output = Output::open(args)?;
+    let target = Target::open(&args.source.target)?;
+    let catalogs = super::catalogs(&target, &args.source)?;
+    // If the latest state of one cluster is lost, that of another is no substitute.
+    if args.at == Moment::Latest && catalogs.len() > 1 {
+        return Err(super::several_clusters(catalogs.iter()));
+    }
+    let (catalog, goal) = super::choose(&catalogs, |catalog| goal(catalog, args.at))?;
+    let mut reader = Reader::new(&target, &keys, catalog);
+    let extracted = extract(&mut reader, goal, &mut output, args);
+    reader.progress.clear();
+    let Extracted { summary, digest_count } = extracted?;
+    super::warn_of_unusable(&reader);
+
+    let Summary { keys, users, leases, position, time_ms, bytes, .. } = summary;
+    let line = format!(
+        "{}: {keys} keys as of position {} of cluster {}, {users} users, {leases} leases, {}, \
+         {bytes} bytes, {digest_count} digests checked",
+        name(args),
+        position.0,
+        catalog.cluster,
+        shown(time_ms),
+    );
+    match output.file {
+        Some(file) => {
+            file.finish().map_err(|error| file_failure(args, &error))?;
+            writeln!(io::stdout(), "{line}").map_err(Failure::of_output)
+        }
+        None => writeln!(io::stderr(), "{line}").map_err(Failure::of_output),
+    }
+}
+
+/// Returns where to stop for the state at a moment, or why the archive lacks it.
+fn goal(catalog: &Catalog, at: Moment) -> Result<Goal, String> {
+    let stretches = catalog.stretches();
+    let Some(newest) = stretches.last() else {
+        return Err("it has no complete base yet".to_owned());
+    };
+    let position = match at {
+        Moment::WallMs(time_ms) => return Timeline::of(catalog).goal(time_ms),
+        Moment::Position(position) => position,
+        Moment::Latest => newest.last.max(catalog.log_end().unwrap_or_default()),
+    };
+    let Some(before) = stretches.iter().rfind(|stretch| stretch.first <= position) else {
+        return Err(format!("the archive begins at position {}", stretches[0].first.0));
+    };
+    if before.contains(position) {
+        return Ok(Goal::exactly(position));
+    }
+    let last = before.last.0;
+    let why =
+        match catalog.damaged.iter().filter(|it| before.last < it.last).min_by_key(|it| it.last) {
+            Some(damaged) => format!("{} is cut, renamed or foreign", damaged.path),
+            None if before == newest && catalog.log_end() <= Some(newest.last) => {
+                "the archive ends there".to_owned()
+            }
+            None => "a gap follows".to_owned(),
+        };
+    Err(format!(
+        "the log leads only to position {last}, not to {}: {why}. `--at {last}` gives that state",
+        position.0
+    ))
+}
+
+struct Extracted {
+    summary: Summary,
+    digest_count: u64,
+}
+
+/// Replays the log up to `goal`, and writes the backup.
+fn extract(
+    reader: &mut Reader<'_>,
+    goal: Goal,
+    output: &mut Output,
+    args: &ExtractArgs,
+) -> Result<Extracted, Failure> {
+    let catalog = reader.catalog;
+    let mut replayer = reader.replay_for(goal)?;
+    replayer.advance(goal, |_, _| Ok(()))?;
+    let time_ms = match args.at {
+        Moment::WallMs(time_ms) => Some(time_ms),
+        _ => last_time_at(catalog, goal.until).or(replayer.wall_ms),
+    };
+    // `kvnode restore` refuses a backup from the future, which a wrong clock may have caused.
+    let time_ms = time_ms.unwrap_or(u64::MAX).min(time::now_ms());
+    let cannot_write = |error: io::Error| match error.kind() {
+        io::ErrorKind::BrokenPipe => Failure::of_output(error),
+        _ => file_failure(args, &error.into()),
+    };
+    let written = replayer.replay.write_backup(time_ms, output);
+    output.progress.clear();
+    let (summary, end) = written.map_err(cannot_write)?;
+    // Nobody accepts a backup without its end, so even a pipe gets none before the next digest.
+    replayer.finish_object()?;
+    output.write_all(&end).and_then(|()| output.flush()).map_err(cannot_write)?;
+    Ok(Extracted { summary, digest_count: replayer.digest_count })
+}
+
+/// Returns the last time at which the cluster is known to have been at `position`.
+fn last_time_at(catalog: &Catalog, position: Index) -> Option<u64> {
+    let timeline = Timeline::of(catalog);
+    let point = timeline.points().filter(|point| point.position == position).last();
+    let base = catalog.bases.iter().rfind(|base| base.id.position == position);
+    point.map(|point| point.time_ms).or(base.map(|base| base.id.begun_ms))
+}
+
+/// The new backup, with the progress of writing it.
+struct Output {
+    /// The file, or `None` for standard output.
+    file: Option<NewFile>,
+    progress: Progress,
+    written_len: u64,
+}
+
+impl Output {
+    fn open(args: &ExtractArgs) -> Result<Output, Failure> {
+        let is_piped = args.file == *"-";
+        if is_piped && io::stdout().is_terminal() {
+            return Err(Exit::Usage.with_message(
+                "a backup is binary, and standard output is a terminal: name a file, or use a pipe",
+            ));
+        }
+        let file = (!is_piped).then(|| NewFile::create(&args.file, args.force));
+        let file = file.transpose().map_err(|error| file_failure(args, &error))?;
+        Ok(Output { file, progress: Progress::begin(), written_len: 0 })
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.written_len == 0 {
+            self.progress = Progress::begin();
+        }
+        let written_len = match &mut self.file {
+            Some(file) => file.write(bytes)?,
+            None => io::stdout().write(bytes)?,
+        };
+        self.written_len += written_len as u64;
+        self.progress.show_bytes("writing the backup", self.written_len, None);
+        Ok(written_len)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.progress.clear();
+        io::stdout().flush()
+    }
+}
+
+fn name(args: &ExtractArgs) -> String {
+    if args.file == *"-" { "standard output".to_owned() } else { args.file.display().to_string() }
+}
+
+fn file_failure(args: &ExtractArgs, error: &NewFileError) -> Failure {
+    let exit = if matches!(error, NewFileError::Io(_)) { Exit::Local } else { Exit::Usage };
+    exit.with_message(format!("{} {error}", name(args)))
+}

@@ -1,0 +1,240 @@
+//! `kvarchive status`: what a listing says about an archive, and a verdict for monitoring.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+
+use bytesize::ByteSize;
+use raft::Index;
+use serde::Serialize;
+
+use crate::catalog::Catalog;
+use crate::catalog::timeline::{Span, Timeline};
+use crate::failure::{Exit, Failure};
+use crate::limits::CLOCK_TOLERANCE_MS;
+use crate::name::KeyTag;
+use crate::options::StatusArgs;
+use crate::target::Target;
+use crate::time::{self, shown, shown_age};
+
+/// The number of damaged objects that the text names.
+const SHOWN_DAMAGE_MAX: usize = 10;
+
+/// The state of one cluster's archive. docs/reference/commands.md describes the fields.
+#[derive(Serialize)]
+pub(super) struct Report {
+    cluster: String,
+    restorable: Vec<Range>,
+    gaps: Vec<Range>,
+    /// The ranges that can be restored only by position, because a clock was wrong.
+    untimed: Vec<Range>,
+    pub(super) damage: Vec<String>,
+    age_ms: Option<u64>,
+    idle_since: Option<String>,
+    bases: usize,
+    objects: usize,
+    bytes: u64,
+    encrypted: bool,
+    /// The time of the newest point that can be restored.
+    #[serde(skip)]
+    end_ms: Option<u64>,
+}
+
+/// A part of a cluster's life, from one moment to another.
+#[derive(Serialize)]
+struct Range {
+    from: Bound,
+    to: Bound,
+}
+
+#[derive(Clone, Serialize)]
+struct Bound {
+    position: u64,
+    time: Option<String>,
+}
+
+pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
+    let target = Target::open(&args.source.target)?;
+    let catalogs = super::catalogs(&target, &args.source)?;
+    conclude(&catalogs.iter().map(Report::of).collect::<Vec<_>>(), args)
+}
+
+/// Prints the reports, and returns the verdict. Damage counts in any cluster. Age and gaps count
+/// only in the last, because nothing is added to the archive of a cluster that was replaced.
+pub(super) fn conclude(reports: &[Report], args: &StatusArgs) -> Result<(), Failure> {
+    let text = match args.json {
+        true => serde_json::json!({ "clusters": reports }).to_string() + "\n",
+        false => reports.iter().map(Report::text).collect::<Vec<_>>().join("\n"),
+    };
+    io::stdout().write_all(text.as_bytes()).map_err(Failure::of_output)?;
+    if let Some(damaged) = reports.iter().find(|report| !report.damage.is_empty()) {
+        return Err(Exit::No.with_message(format!(
+            "the archive of cluster {} is damaged. Put the objects back from a copy, or delete \
+             them: a running archiver then takes a new base if it needs one",
+            damaged.cluster
+        )));
+    }
+    reports.last().map_or(Ok(()), |current| current.verdict(time::millis(args.max_age)))
+}
+
+impl Report {
+    pub(super) fn of(catalog: &Catalog) -> Report {
+        let timeline = Timeline::of(catalog);
+        let stretches = catalog.stretches();
+        let log_end = catalog.log_end().unwrap_or_default();
+        let first_of = |span: &Span| Bound::timed(span.first().position, span.first().time_ms);
+        let last_of = |span: &Span| Bound::timed(span.last_position(), span.last_ms);
+        let mut restorable: Vec<Range> = Vec::new();
+        let mut gaps = Vec::new();
+        let mut untimed = Vec::new();
+        for stretch in stretches.iter().filter(|it| it.first <= log_end || stretches.len() == 1) {
+            let spans: Vec<&Span> =
+                timeline.spans.iter().filter(|span| span.stretch == *stretch).collect();
+            let from = Bound {
+                position: stretch.first.0,
+                time: spans.first().and_then(|span| first_of(span).time),
+            };
+            let to = Bound {
+                position: stretch.last.0,
+                time: spans.last().and_then(|span| last_of(span).time),
+            };
+            if let Some(before) = restorable.last() {
+                gaps.push(Range { from: before.to.clone(), to: from.clone() });
+            }
+            restorable.push(Range { from, to });
+            for pair in spans.windows(2) {
+                untimed.push(Range { from: last_of(pair[0]), to: first_of(pair[1]) });
+            }
+            let timed_until =
+                spans.last().map_or(Bound::untimed(stretch.first), |span| last_of(span));
+            if timed_until.position < stretch.last.0 {
+                untimed.push(Range { from: timed_until, to: Bound::untimed(stretch.last) });
+            }
+        }
+        if let Some(newest) = restorable.last().filter(|newest| newest.to.position < log_end.0) {
+            gaps.push(Range { from: newest.to.clone(), to: Bound::untimed(log_end) });
+        }
+        let end_ms = timeline.end_ms();
+        Report {
+            cluster: catalog.cluster.to_string(),
+            restorable,
+            gaps,
+            untimed,
+            damage: damage(catalog),
+            age_ms: end_ms.map(|end_ms| time::now_ms().saturating_sub(end_ms)),
+            idle_since: idle_since(&timeline).map(shown),
+            bases: catalog.bases.len(),
+            objects: catalog.objects().count(),
+            bytes: catalog.objects().map(|object| object.len).sum(),
+            encrypted: catalog.objects().all(|object| object.name.key() != KeyTag::UNENCRYPTED),
+            end_ms,
+        }
+    }
+
+    fn text(&self) -> String {
+        let mut text = format!("cluster {}\n", self.cluster);
+        let mut line = |label: &str, value: String| _ = writeln!(text, "  {label:12}{value}");
+        let kinds =
+            [("restorable", &self.restorable), ("gap", &self.gaps), ("no times", &self.untimed)];
+        let mut ranges: Vec<_> = kinds
+            .iter()
+            .flat_map(|(label, ranges)| ranges.iter().map(move |range| (*label, range)))
+            .collect();
+        ranges.sort_by_key(|(_, range)| range.from.position);
+        for (label, Range { from, to }) in ranges {
+            let time = |bound: &Bound| bound.time.clone().unwrap_or_else(|| "?".to_owned());
+            line(
+                label,
+                format!(
+                    "{} to {}, positions {} to {}",
+                    time(from),
+                    time(to),
+                    from.position,
+                    to.position
+                ),
+            );
+        }
+        if self.restorable.is_empty() {
+            line("restorable", "nothing, because there is no complete base".to_owned());
+        }
+        if let Some(age_ms) = self.age_ms {
+            line("age", shown_age(age_ms));
+        }
+        if let Some(since) = &self.idle_since {
+            line("idle since", since.clone());
+        }
+        let encryption = if self.encrypted { "encrypted" } else { "not encrypted" };
+        line("size", format!("{} in {} objects, {encryption}", ByteSize(self.bytes), self.objects));
+        line("bases", self.bases.to_string());
+        for damage in self.damage.iter().take(SHOWN_DAMAGE_MAX) {
+            line("damage", damage.clone());
+        }
+        if let Some(more @ 1..) = self.damage.len().checked_sub(SHOWN_DAMAGE_MAX) {
+            line("damage", format!("and {more} more, which --json lists"));
+        }
+        text
+    }
+
+    fn verdict(&self, age_ms_max: u64) -> Result<(), Failure> {
+        let no = |message: String| Err(Exit::No.with_message(message));
+        let Some(newest) = self.restorable.last() else {
+            return no(
+                "nothing can be restored yet. If that lasts, see the log of `kvarchive run`"
+                    .to_owned(),
+            );
+        };
+        if self.gaps.last().is_some_and(|gap| gap.from.position == newest.to.position) {
+            return no(
+                "the newest writes cannot be restored until `kvarchive run` has taken a new \
+                       base. If that lasts, see its log"
+                    .to_owned(),
+            );
+        }
+        let advice = "The archiver is stopped, cannot reach the cluster or the target, or its \
+                      clock differs from the nodes': see the log of `kvarchive run`";
+        match self.end_ms.zip(self.age_ms) {
+            None => return no(format!("no time can be restored, only positions. {advice}")),
+            Some((_, age_ms)) if age_ms_max < age_ms => {
+                return no(format!("the archive has ended {} ago. {advice}", shown_age(age_ms)));
+            }
+            Some((end_ms, _)) if time::now_ms() + age_ms_max.max(CLOCK_TOLERANCE_MS) < end_ms => {
+                return no("the archive ends in the future: check this machine's clock".to_owned());
+            }
+            Some(_) => {}
+        }
+        if !self.gaps.is_empty() {
+            return Err(Exit::Gap.with_message(
+                "the archive is up to date, but times in a gap cannot be restored. A second \
+                 archiver on another machine prevents most gaps",
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Bound {
+    fn timed(position: Index, time_ms: u64) -> Bound {
+        Bound { position: position.0, time: Some(shown(time_ms)) }
+    }
+
+    fn untimed(position: Index) -> Bound {
+        Bound { position: position.0, time: None }
+    }
+}
+
+/// Describes the damage that a listing shows.
+fn damage(catalog: &Catalog) -> Vec<String> {
+    let objects =
+        catalog.damaged.iter().map(|it| format!("{} is cut, renamed or foreign", it.path));
+    let bases =
+        catalog.incomplete.iter().filter(|base| base.is_finished()).map(|base| {
+            format!("{}/base/{:016}-* lacks parts", catalog.cluster, base.id.position.0)
+        });
+    objects.chain(bases).collect()
+}
+
+/// Returns since when the cluster has stayed at its last position, if it was seen there twice.
+fn idle_since(timeline: &Timeline) -> Option<u64> {
+    let last = timeline.spans.last()?;
+    let first = timeline.points().find(|point| point.position == last.last_position())?;
+    (first.time_ms + CLOCK_TOLERANCE_MS < last.last_ms).then_some(first.time_ms)
+}

@@ -1,0 +1,214 @@
+//! `kvarchive run`: three threads, so that none waits for another's slow peer.
+//!
+//! The *follower* reads the log, and closes an object every few seconds. The *uploader* writes
+//! those to the target, in order. The *keeper* takes bases and prunes.
+
+mod collector; // gathers pages of the log into objects, and judges their times
+mod follower; // reads the log
+mod keeper; // takes bases, and prunes
+mod metrics; // what Prometheus reads
+mod trouble; // logs a lasting failure
+mod uploader; // writes the log objects
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use clerk::internal::{Driver, requests};
+use clerk::{ClerkError, RejectedReason};
+use follower::Follower;
+use parking_lot::Mutex;
+use raft::Index;
+use trouble::Trouble;
+
+use crate::catalog::timeline::Timeline;
+use crate::failure::{Exit, Failure};
+use crate::keys::Encryption;
+use crate::limits::{POLL_INTERVAL, RETRY_PAUSE, STOP_WAIT};
+use crate::log;
+use crate::name::Cluster;
+use crate::options::RunArgs;
+use crate::target::Target;
+
+/// Whether SIGTERM, SIGINT or SIGHUP has arrived.
+static MUST_STOP: AtomicBool = AtomicBool::new(false);
+
+/// What the threads of an archiver share.
+struct Archiver {
+    cluster: Cluster,
+    target: Target,
+    encryption: Encryption,
+    state: Arc<Mutex<State>>,
+}
+
+/// How far an archiver has come.
+#[derive(Clone, Copy, Default)]
+struct State {
+    /// The last position that the follower has read.
+    read_position: Index,
+    /// The position that the log must lead to from some base: the last one that was uploaded, or
+    /// else the one after which the follower has begun to read.
+    needed_position: Index,
+    /// The last time on which the nodes and this machine have agreed.
+    agreed_ms: Option<u64>,
+    /// The time of the last uploaded object that has one.
+    uploaded_ms: u64,
+    /// Whether the keeper has found or taken a base since the last gap.
+    has_base: bool,
+    /// The latest time that can be restored, as far as this archiver knows.
+    restorable_ms: u64,
+    /// The size of the objects that wait for the uploader.
+    queued_bytes: u64,
+    gap_count: u64,
+    failure_count: u64,
+}
+
+impl State {
+    /// Notes that a base or a log object was saved, or that the base has been lost.
+    fn update_restorable(&mut self) {
+        if self.has_base {
+            self.restorable_ms = self.restorable_ms.max(self.uploaded_ms);
+        }
+    }
+}
+
+pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
+    if args.recipient.is_empty() && !args.unencrypted {
+        return Err(Exit::Usage.with_message(
+            "an archive keeps every value, even deleted ones. Encrypt it with --recipient KEY, \
+             which `kvarchive keygen FILE` prints, or decline that with --unencrypted",
+        ));
+    }
+    let encryption = Encryption::new(&args.recipient)?;
+    let options = client_options(args)?;
+    let target = Target::create(&args.target)?;
+    let state = Arc::default();
+    if let Some(address) = args.listen_metrics {
+        metrics::serve(address, target.runtime, Arc::clone(&state))?;
+    }
+    // A wrong target is reported at once, even if the cluster is down.
+    target.clusters()?;
+    let (cluster, position) = find_cluster(&args.endpoints, &options)?;
+    let catalog = target.catalog(cluster)?;
+    let end = catalog
+        .log
+        .iter()
+        .map(|object| object.name)
+        .max_by_key(|name| (name.last, name.fingerprint));
+    state.lock().restorable_ms = Timeline::of(&catalog).end_ms().unwrap_or(0);
+    drop(catalog);
+    log(format_args!(
+        "saving cluster {cluster} to {}, after position {}",
+        target.shown,
+        end.map_or(position, |end| end.last).0
+    ));
+
+    // Until here a signal may end the process at once, because nothing is unsaved.
+    ctrlc::set_handler(|| MUST_STOP.store(true, Ordering::Relaxed))
+        .map_err(|error| Exit::Local.with_message(format!("cannot handle signals: {error}")))?;
+    let options = options.with_cluster_id(cluster.id).with_origin(cluster.origin);
+    let archiver = Arc::new(Archiver { cluster, target, encryption, state });
+    let (queue, queued) = mpsc::channel();
+    let driver = new_driver(&args.endpoints, &options)?;
+    let follower = Follower::new(&archiver, driver, queue, end, position, args.interval);
+    let keeper = keeper::Keeper::new(Arc::clone(&archiver), args, options);
+    let for_uploader = Arc::clone(&archiver);
+    spawn("uploader", move || uploader::run(&for_uploader, &queued))?;
+    spawn("keeper", move || keeper.run())?;
+    let followed = follower.run();
+    let flushed = wait_for_uploads(&archiver);
+    followed.and(flushed)
+}
+
+fn must_stop() -> bool {
+    MUST_STOP.load(Ordering::Relaxed)
+}
+
+/// Sleeps for a time between two attempts or polls.
+fn pause(time: Duration) {
+    // sleeps because neither the nodes nor the target announce that they have something new
+    std::thread::sleep(time);
+}
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
+    let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(work);
+    spawned
+        .map(drop)
+        .map_err(|error| Exit::Local.with_message(format!("cannot start a thread: {error}")))
+}
+
+fn client_options(args: &RunArgs) -> Result<clerk::Options, Failure> {
+    let [ca, cert, key] = [&args.tls_ca, &args.tls_cert, &args.tls_key]
+        .map(|file| file.as_deref().or(args.tls.as_deref()));
+    let tls = ca.map(|ca| tls::Client::load(ca, cert.zip(key))).transpose();
+    let tls = tls.map_err(|error| Exit::Usage.with_message(error.to_string()))?;
+    if let Some(warning) = tls.as_ref().and_then(tls::Client::expiry_warning) {
+        log(format_args!("warning: {warning}"));
+    }
+    Ok(clerk::Options::default().with_tls(tls).with_token_file(args.token_file.clone()))
+}
+
+fn new_driver(endpoints: &[String], options: &clerk::Options) -> Result<Driver, Failure> {
+    Driver::new(endpoints, options.clone())
+        .map_err(|error| Exit::Local.with_message(error.to_string()))
+}
+
+/// Waits until the cluster answers, and returns its identity and its present position.
+fn find_cluster(
+    endpoints: &[String],
+    options: &clerk::Options,
+) -> Result<(Cluster, Index), Failure> {
+    let mut trouble = Trouble::new("the cluster answers");
+    loop {
+        // A client that has met a cluster before it had formed does not know its origin.
+        let mut driver = new_driver(endpoints, options)?;
+        match (driver.execute(requests::log(None)), driver.cluster_id().zip(driver.origin())) {
+            (Ok(page), Some((id, origin))) => return Ok((Cluster { id, origin }, page.position)),
+            (Ok(_), None) => {}
+            (Err(error), _) => {
+                fail_if_refused(&error)?;
+                trouble.failed(format_args!("waiting for the cluster: {error}"));
+            }
+        }
+        pause(RETRY_PAUSE);
+    }
+}
+
+/// Fails if `error` means that the cluster will go on refusing this process.
+fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
+    let message = match error {
+        ClerkError::Rejected { reason: RejectedReason::Version } => {
+            "the nodes must be upgraded: versions before 0.4.0 cannot send their log. `kvcli \
+             status` shows the version of each"
+                .to_owned()
+        }
+        ClerkError::Denied { message } => format!("only an admin can read the log: {message}"),
+        ClerkError::Refused { .. } => format!(
+            "{error}. If the cluster was restored or founded again, start the archiver again: it \
+             then writes to a new folder"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Exit::Refused.with_message(message))
+}
+
+/// Waits until the queue is empty. It may hold the only copy of the last writes, so this gives up
+/// only some time after a signal.
+fn wait_for_uploads(archiver: &Archiver) -> Result<(), Failure> {
+    let mut deadline = None;
+    loop {
+        let state = *archiver.state.lock();
+        if state.queued_bytes == 0 {
+            log(format_args!("stopped at position {}", state.read_position.0));
+            return Ok(());
+        }
+        if must_stop() && *deadline.get_or_insert(Instant::now() + STOP_WAIT) < Instant::now() {
+            return Err(Exit::Target.with_message(format!(
+                "stopped, although the target has not taken the entries up to position {}. The \
+                 next start reads them again, if the nodes still have them",
+                state.read_position.0
+            )));
+        }
+        pause(POLL_INTERVAL / 10);
+    }
+}

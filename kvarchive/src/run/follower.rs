@@ -1,0 +1,225 @@
+//! Reads the log from the cluster, and queues an object for the uploader every few seconds.
+
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use clerk::internal::{Answer, Driver, requests};
+use clerk::{ClerkError, RejectedReason, Timeout};
+use raft::Index;
+use wire::LogPage;
+
+use super::collector::{BadPage, Collector, RoundTrip};
+use super::trouble::Trouble;
+use super::{Archiver, fail_if_refused, must_stop, pause};
+use crate::failure::{Exit, Failure};
+use crate::limits::{IDLE_INTERVALS, POLL_INTERVAL, QUEUE_BYTES_MAX, SPARED_DISK_PAUSE};
+use crate::name::{LogName, Name};
+use crate::object::{self, Sealed};
+use crate::{log, time};
+
+/// How long a stopping archiver goes on reading, to save the writes from just before the signal.
+const LAST_READ_TIME: Duration = Duration::from_secs(2);
+
+pub(super) struct Follower<'a> {
+    archiver: &'a Archiver,
+    driver: Driver,
+    queue: Sender<Sealed>,
+    collector: Collector,
+    interval: Duration,
+    /// When the last object was closed, or `None` if the next is due at once.
+    closed: Option<Instant>,
+    /// When a stopping archiver gives up reading.
+    deadline: Option<Instant>,
+    /// Whether the nodes have dropped entries that were not read.
+    has_gap: bool,
+    cluster_trouble: Trouble,
+    clock_trouble: Trouble,
+    queue_trouble: Trouble,
+}
+
+impl<'a> Follower<'a> {
+    /// Prepares to continue after the archive's last object, or without one after `position`.
+    pub(super) fn new(
+        archiver: &'a Archiver,
+        driver: Driver,
+        queue: Sender<Sealed>,
+        end: Option<LogName>,
+        position: Index,
+        interval: Duration,
+    ) -> Follower<'a> {
+        let collector = match end {
+            Some(end) => Collector::after(end.last, end.fingerprint),
+            None => Collector::after(position, 0),
+        };
+        let mut state = archiver.state.lock();
+        state.read_position = collector.last();
+        state.needed_position = collector.last();
+        Follower {
+            archiver,
+            driver,
+            queue,
+            collector,
+            interval,
+            closed: None,
+            deadline: None,
+            has_gap: false,
+            cluster_trouble: Trouble::new("the cluster answers again"),
+            clock_trouble: Trouble::new("the clocks agree again"),
+            queue_trouble: Trouble::new("reading the log again"),
+        }
+    }
+
+    /// Follows the log until a signal, or until the cluster refuses. All that was read is queued.
+    pub(super) fn run(mut self) -> Result<(), Failure> {
+        let result = self.follow();
+        self.close_object();
+        result
+    }
+
+    fn follow(&mut self) -> Result<(), Failure> {
+        loop {
+            let is_last_round = must_stop();
+            let wait = self.read_page()?;
+            let is_caught_up = wait == POLL_INTERVAL;
+            if is_last_round && is_caught_up || self.is_past_deadline() {
+                return Ok(());
+            }
+            self.close_object_if_due();
+            pause(wait.min(self.interval));
+        }
+    }
+
+    fn is_past_deadline(&mut self) -> bool {
+        must_stop()
+            && *self.deadline.get_or_insert(Instant::now() + LAST_READ_TIME) < Instant::now()
+    }
+
+    /// Reads the next page, and returns how long to wait before the one after it.
+    fn read_page(&mut self) -> Result<Duration, Failure> {
+        let queued_bytes = self.archiver.state.lock().queued_bytes;
+        if QUEUE_BYTES_MAX <= queued_bytes {
+            self.queue_trouble.failed(
+                "the target is too slow, so the log is not read for now. If the nodes drop it \
+                 meanwhile, the archive gets a gap",
+            );
+            return Ok(POLL_INTERVAL);
+        } else if queued_bytes == 0 {
+            self.queue_trouble.ended();
+        }
+        let sent_ms = time::now_ms();
+        let page = match self.request((!self.has_gap).then(|| self.collector.wanted_after())) {
+            Ok(page) => page,
+            Err(error) => return self.request_failed(&error),
+        };
+        self.cluster_trouble.ended();
+        if std::mem::take(&mut self.has_gap) {
+            self.continue_after_gap(page.position);
+        }
+        let trip = RoundTrip { sent_ms, received_ms: time::now_ms() };
+        let agreed_ms = self.collector.add(&page, trip).map_err(|bad| match bad {
+            BadPage::Diverged => self.diverged(),
+            BadPage::Malformed => Exit::Refused.with_message(
+                "the nodes send entries that this kvarchive does not know: install their version",
+            ),
+        })?;
+        self.note_clocks(&page, agreed_ms, trip);
+        let mut state = self.archiver.state.lock();
+        state.read_position = self.collector.last();
+        state.agreed_ms = agreed_ms.or(state.agreed_ms);
+        Ok(if self.collector.wanted_after() == page.position {
+            POLL_INTERVAL
+        } else if page.entries.is_empty() {
+            SPARED_DISK_PAUSE
+        } else {
+            Duration::ZERO
+        })
+    }
+
+    /// Asks for the entries after `after`. Objects are closed on time while the cluster is silent,
+    /// because it may never answer again.
+    fn request(&mut self, after: Option<Index>) -> Result<LogPage, ClerkError> {
+        let number = self.driver.submit(requests::log(after).into(), Timeout::Adaptive);
+        loop {
+            if let Some(answer) = self.driver.wait_for(number, POLL_INTERVAL)? {
+                return Answer::decode(answer);
+            }
+            self.close_object_if_due();
+            if self.is_past_deadline() {
+                self.driver.cancel(number);
+            }
+        }
+    }
+
+    fn request_failed(&mut self, error: &ClerkError) -> Result<Duration, Failure> {
+        match error {
+            ClerkError::PositionGone { .. } => {
+                self.has_gap = !self.collector.skip_confirmation();
+                Ok(Duration::ZERO)
+            }
+            ClerkError::Rejected { reason: RejectedReason::NoSuchPosition } => Err(self.diverged()),
+            _ => {
+                fail_if_refused(error)?;
+                self.cluster_trouble.failed(format_args!("cannot read the log: {error}"));
+                self.collector.lost_contact();
+                Ok(POLL_INTERVAL)
+            }
+        }
+    }
+
+    /// Leaves out the entries up to `position`, and lets the keeper take a new base.
+    fn continue_after_gap(&mut self, position: Index) {
+        log(format_args!(
+            "the nodes have dropped the entries after position {} before they were read. Unless \
+             another archiver has saved them, the archive has a gap until the next base",
+            self.collector.last().0
+        ));
+        self.close_object();
+        self.collector = Collector::after(position, 0);
+        self.closed = None;
+        let mut state = self.archiver.state.lock();
+        state.needed_position = position;
+        state.has_base = false;
+        state.gap_count += 1;
+    }
+
+    fn note_clocks(&mut self, page: &LogPage, agreed_ms: Option<u64>, trip: RoundTrip) {
+        let consequence = "Until that is corrected, new writes can be restored only by position";
+        match (agreed_ms, page.wall_ms) {
+            (Some(_), _) => self.clock_trouble.ended(),
+            (None, None) => self.clock_trouble.failed(format_args!(
+                "the clocks of the nodes disagree: see `kvcli doctor`. {consequence}"
+            )),
+            (None, Some(wall_ms)) => self.clock_trouble.failed(format_args!(
+                "this machine's clock shows {}, but the nodes' show {}. {consequence}",
+                time::shown(trip.received_ms),
+                time::shown(wall_ms),
+            )),
+        }
+    }
+
+    fn close_object_if_due(&mut self) {
+        let intervals = if self.collector.has_entries() { 1 } else { IDLE_INTERVALS };
+        let wait = (intervals * self.interval).min(Duration::from_secs(60));
+        if self.collector.is_full() || self.closed.is_none_or(|closed| wait <= closed.elapsed()) {
+            self.close_object();
+        }
+    }
+
+    fn close_object(&mut self) {
+        let Archiver { cluster, encryption, state, .. } = self.archiver;
+        let Some((name, content)) = self.collector.take(encryption.tag) else { return };
+        self.closed = Some(Instant::now());
+        let sealed = object::seal(*cluster, Name::Log(name), &content, encryption);
+        state.lock().queued_bytes += sealed.object.len;
+        self.queue.send(sealed).expect("the uploader runs as long as this thread");
+    }
+
+    fn diverged(&self) -> Failure {
+        Exit::Refused.with_message(format!(
+            "the cluster no longer has the entry at position {} that the archive has. Probably the \
+             disks of all nodes were put back to an earlier state. The archive is unchanged, and \
+             has the newer data. To save this cluster too, choose another target",
+            self.collector.last().0
+        ))
+    }
+}

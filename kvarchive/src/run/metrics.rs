@@ -1,0 +1,93 @@
+//! Serves the metrics of an archiver to Prometheus. They hold no keys or values.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::Response;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
+
+use super::State;
+use crate::failure::{Exit, Failure};
+use crate::limits::RETRY_PAUSE;
+
+/// The number of connections that are served at once. Further ones wait.
+const CONNECTIONS_MAX: usize = 16;
+/// The time after which a connection is closed.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
+/// The longest head of a request.
+const REQUEST_LEN_MAX: usize = 16 << 10;
+const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Answers every HTTP request at `address` with the metrics. Fails if it cannot listen there.
+pub(super) fn serve(
+    address: SocketAddr,
+    runtime: &Runtime,
+    state: Arc<Mutex<State>>,
+) -> Result<(), Failure> {
+    let listener = runtime.block_on(TcpListener::bind(address)).map_err(|error| {
+        Exit::Local.with_message(format!("--listen-metrics {address}: {error}"))
+    })?;
+    runtime.spawn(async move {
+        let mut connections = JoinSet::new();
+        loop {
+            // A connection that has ended stays in the set, and is removed at once here.
+            if connections.len() == CONNECTIONS_MAX {
+                connections.join_next().await;
+            }
+            let Ok((socket, _)) = listener.accept().await else {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            let text = encode(&state.lock());
+            let service = service_fn(move |_| {
+                let response = Response::builder().header("content-type", CONTENT_TYPE);
+                let response = response.body(text.clone()).expect("the header is valid");
+                std::future::ready(Ok::<_, Infallible>(response))
+            });
+            let connection = http1::Builder::new()
+                .keep_alive(false)
+                .max_buf_size(REQUEST_LEN_MAX)
+                .serve_connection(TokioIo::new(socket), service);
+            connections.spawn(tokio::time::timeout(CONNECTION_TIME_MAX, connection));
+        }
+    });
+    Ok(())
+}
+
+fn encode(state: &State) -> String {
+    let mut registry = Registry::with_prefix("kvarchive");
+    registry.register(
+        "restorable_timestamp_seconds",
+        "The latest time that can be restored, or 0",
+        ConstGauge::new(state.restorable_ms as f64 / 1000.0),
+    );
+    registry.register(
+        "queued_bytes",
+        "The size of the log objects that wait for the target",
+        ConstGauge::new(state.queued_bytes.cast_signed()),
+    );
+    registry.register(
+        "gaps",
+        "The times that the nodes have dropped entries before this archiver had read them",
+        ConstCounter::new(state.gap_count),
+    );
+    registry.register(
+        "failures",
+        "The failed attempts to upload, to take a base, or to prune",
+        ConstCounter::new(state.failure_count),
+    );
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &registry).expect("a string takes it");
+    text
+}
