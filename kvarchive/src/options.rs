@@ -67,7 +67,7 @@ pub(crate) struct RunArgs {
     #[arg(long, env = "KVARCHIVE_BASE_INTERVAL", value_name = "TIME")]
     #[arg(value_parser = seconds_or_more)]
     pub(crate) base_interval: Option<Duration>,
-    /// Serve metrics for Prometheus at this address, such as 127.0.0.1:7417
+    /// Serve metrics for Prometheus at this address, such as 127.0.0.1:7617
     #[arg(long, env = "KVARCHIVE_LISTEN_METRICS", value_name = "IP:PORT")]
     pub(crate) listen_metrics: Option<SocketAddr>,
 
