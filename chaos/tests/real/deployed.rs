@@ -6,8 +6,9 @@ use tests::host;
 use crate::lan::Lan;
 use crate::up::counter;
 
-/// The script that prints the process ids of all nodes.
-const PIDS: &str = "grep -lx kvnode /proc/[0-9]*/comm | sort";
+/// The script that prints the process ids of all nodes. The name of a process is not enough,
+/// because each node runs `kvnode config check` once a minute.
+const PIDS: &str = r"grep -slaP '^kvnode\x00run\x00' /proc/[0-9]*/cmdline | sort | grep .";
 /// The script that succeeds if a node is paused.
 const IS_PAUSED: &str = "grep -q '(kvnode) T' /proc/[0-9]*/stat";
 /// The options of a run that is as short and as light as possible.
