@@ -14,7 +14,7 @@ pub(crate) mod node; // the process of the node
 pub(crate) mod sockets; // its listeners and connections
 
 use std::io::{self, BufRead as _, Write as _};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -166,8 +166,7 @@ impl Agent {
 /// Returns the socket addresses of `HOST:PORT`, or none if it does not resolve.
 pub(crate) fn look_up(address: &str) -> Vec<SocketAddr> {
     let Ok(address) = address.parse::<Address>() else { return Vec::new() };
-    let found = (address.host_with_zone(), address.port).to_socket_addrs();
-    found.map(Vec::from_iter).unwrap_or_default()
+    tls::look_up_all(&address).unwrap_or_default()
 }
 
 fn routes_to(address: &str) -> Vec<Route> {
