@@ -9,7 +9,7 @@ pub(crate) const OBJECT_LEN_MAX: u64 = 8 << 20;
 /// more page of the log must still fit into `OBJECT_LEN_MAX`.
 pub(crate) const CONTENT_LEN: usize = 4 << 20;
 const _: () =
-    assert!(CONTENT_LEN + wire::limits::COMMAND_LEN_MAX + (64 << 10) < OBJECT_LEN_MAX as usize);
+    assert!(((CONTENT_LEN + wire::limits::COMMAND_LEN_MAX + (64 << 10)) as u64) < OBJECT_LEN_MAX);
 
 /// The bytes of finished objects that may wait for the target. Beyond that the archiver stops
 /// reading, and only the nodes' own log can bridge the rest of a stall.

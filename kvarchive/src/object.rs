@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn an_object_that_is_too_long_or_lacks_entries_is_refused() {
-        let long = Content { digest: None, payload: vec![0; OBJECT_LEN_MAX as usize] };
+        let long = Content { digest: None, payload: vec![0; OBJECT_LEN_MAX.try_into().unwrap()] };
         assert_eq!(opened(CLUSTER, part(0), &sealed(part(0), &long)), Err(Fault::Damaged));
         let key = KeyTag::UNENCRYPTED;
         let log = LogName { after: Index(1), last: Index(2), time_ms: None, fingerprint: 0, key };

@@ -44,6 +44,8 @@ struct Archiver {
 /// How far an archiver has come.
 #[derive(Clone, Copy, Default)]
 struct State {
+    /// Whether the cluster answers, and has shown that its log continues the archive.
+    is_following: bool,
     /// The last position that the follower has read.
     read_position: Index,
     /// The position that the log must lead to from some base: the last one that was uploaded, or

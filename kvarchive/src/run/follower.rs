@@ -124,6 +124,7 @@ impl<'a> Follower<'a> {
         })?;
         self.note_clocks(&page, agreed_ms, trip);
         let mut state = self.archiver.state.lock();
+        state.is_following = self.collector.wanted_after() == self.collector.last();
         state.read_position = self.collector.last();
         state.agreed_ms = agreed_ms.or(state.agreed_ms);
         Ok(if self.collector.wanted_after() == page.position {
@@ -151,6 +152,7 @@ impl<'a> Follower<'a> {
     }
 
     fn request_failed(&mut self, error: &ClerkError) -> Result<Duration, Failure> {
+        self.archiver.state.lock().is_following = false;
         match error {
             ClerkError::PositionGone { .. } => {
                 self.has_gap = !self.collector.skip_confirmation();

@@ -54,6 +54,11 @@ impl Keeper {
         loop {
             // This is read before the listing, which must then have all that it calls uploaded.
             let before = *self.archiver.state.lock();
+            // The base of a cluster whose disks were put back would spoil the archive.
+            if !before.is_following {
+                pause(POLL_INTERVAL / 10);
+                continue;
+            }
             match self.review(&before) {
                 Ok(base) => {
                     trouble.ended();
