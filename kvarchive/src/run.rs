@@ -19,6 +19,8 @@ use clerk::{ClerkError, RejectedReason};
 use follower::Follower;
 use parking_lot::Mutex;
 use raft::Index;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
 use trouble::Trouble;
 
 use crate::catalog::timeline::Timeline;
@@ -30,7 +32,7 @@ use crate::name::Cluster;
 use crate::options::RunArgs;
 use crate::target::Target;
 
-/// Whether SIGTERM, SIGINT or SIGHUP has arrived.
+/// Whether SIGTERM or SIGINT has arrived.
 static MUST_STOP: AtomicBool = AtomicBool::new(false);
 
 /// What the threads of an archiver share.
@@ -106,8 +108,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     ));
 
     // Until here a signal may end the process at once, because nothing is unsaved.
-    ctrlc::set_handler(|| MUST_STOP.store(true, Ordering::Relaxed))
-        .map_err(|error| Exit::Local.with_message(format!("cannot handle signals: {error}")))?;
+    catch_signals(target.runtime)?;
     let options = options.with_cluster_id(cluster.id).with_origin(cluster.origin);
     let archiver = Arc::new(Archiver { cluster, target, encryption, state });
     let (queue, queued) = mpsc::channel();
@@ -120,6 +121,20 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let followed = follower.run();
     let flushed = wait_for_uploads(&archiver);
     followed.and(flushed)
+}
+
+/// Lets SIGTERM and SIGINT set `MUST_STOP`. SIGHUP is left alone, so that `nohup` works.
+fn catch_signals(runtime: &Runtime) -> Result<(), Failure> {
+    let _entered = runtime.enter();
+    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
+        let mut signals = signal(kind)
+            .map_err(|error| Exit::Local.with_message(format!("cannot handle signals: {error}")))?;
+        runtime.spawn(async move {
+            signals.recv().await;
+            MUST_STOP.store(true, Ordering::Relaxed);
+        });
+    }
+    Ok(())
 }
 
 fn must_stop() -> bool {
