@@ -315,6 +315,63 @@ fn a_file_that_does_not_fit_the_cluster_stops_a_run_before_its_first_fault() {
 }
 
 #[test]
+fn a_busy_node_of_another_cluster_does_not_pass_for_the_right_one() {
+    if Lan::is_unavailable("a_busy_node_of_another_cluster_does_not_pass_for_the_right_one") {
+        return;
+    }
+    let lan = Lan::with_cluster();
+    // Somebody keeps opening connections to a namesake of n2.
+    lan.run(
+        "machine 5 10.0.0.5; sed -i 's/exec m2/exec m5/' cluster.toml
+        mkdir twin; cd twin; node n2 10.0.0.5 n2=10.0.0.5:7217 'ip netns exec m5' > entry
+        on 5 kvnode found --data-dir n2; kvcli --endpoints 10.0.0.5 wait
+        while :; do sleep 1 < /dev/tcp/10.0.0.5/7117 & sleep 0.01; done > /dev/null 2>&1 &",
+    );
+    lan.chaos("doctor").expect_code(64).expect_stdout(&["another kvnode listens"]);
+}
+
+#[test]
+fn a_firewall_whose_rules_cannot_be_listed_gets_no_fault() {
+    if Lan::is_unavailable("a_firewall_whose_rules_cannot_be_listed_gets_no_fault") {
+        return;
+    }
+    let lan = Lan::with_cluster();
+    let before = lan.run("rules");
+    // This is all that iptables prints, with exit code 0, if nft has put rules into its table.
+    lan.run(
+        r##"echo "# Table \`filter' is incompatible, use 'nft' tool." > listing
+        mkdir bin; printf '#!/bin/sh\ncat /run/work/listing' > bin/iptables-save; chmod +x bin/*"##,
+    );
+    lan.try_run("PATH=$PWD/bin:$PATH chaos inject --yes --cluster cluster.toml partition n2")
+        .expect_code(5)
+        .expect_output(&["nft has put rules there"]);
+    assert_eq!(lan.run("rules"), before);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_run_under_nohup_survives_a_hangup_but_restarts_no_further_node_after_an_interrupt() {
+    if Lan::is_unavailable(
+        "a_run_under_nohup_survives_a_hangup_but_restarts_no_further_node_after_an_interrupt",
+    ) {
+        return;
+    }
+    let lan = Lan::with_cluster();
+    // The first of the final restarts sends the signal.
+    lan.run(
+        r#"printf '[[fault]]\nat = "1s"\nfor = "3s"\ninject = "pause n2"\n' > pause.toml
+        printf '#!/bin/sh\necho >> starts; kill $(cat chaos.pid); exec "$@"' > start
+        chmod +x start; sed -i 's|^start = "|&./start |' cluster.toml"#,
+    );
+    lan.try_run(&format!(
+        "nohup chaos run pause.toml --cluster cluster.toml {SHORT} & echo $! > chaos.pid
+        until {IS_PAUSED}; do kill -0 $!; sleep 0.1; done; kill -HUP $!; wait $!"
+    ))
+    .expect_code(130);
+    assert_eq!(lan.run("kvcli wait --all >&2; wc -l < starts"), "1");
+}
+
+#[test]
 #[ignore = "full tier"]
 fn a_run_on_a_deployed_cluster_passes_and_leaves_other_keys_and_rules_as_they_were() {
     if Lan::is_unavailable(
