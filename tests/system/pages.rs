@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tests::{CommandOutput, programs};
 
-const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
+const PROGRAMS: [&str; 5] = ["kvnode", "kvcli", "kvetcd", "kvarchive", "chaos"];
 
 fn write_pages(program: &str, args: &[&Path]) -> CommandOutput {
     let mut command = programs::command(programs::all().join(program));
@@ -16,7 +16,7 @@ fn write_pages(program: &str, args: &[&Path]) -> CommandOutput {
 #[test]
 fn generating_manual_pages_reports_a_missing_argument_or_an_unwritable_directory() {
     for program in PROGRAMS {
-        let usage_code = if program == "kvcli" { 2 } else { 64 };
+        let usage_code = if matches!(program, "kvcli" | "kvarchive") { 2 } else { 64 };
         write_pages(program, &[]).expect_code(usage_code).expect_output(&["--write-pages"]);
         write_pages(program, &[Path::new("/dev/null")])
             .expect_code(74)
@@ -37,6 +37,7 @@ fn every_program_has_manual_pages_and_completions() {
     for (program, command, option) in [
         ("kvnode", "run", "listen-client"),
         ("kvcli", "delete", "must-exist"),
+        ("kvarchive", "extract", "key-file"),
         ("chaos", "sim", "profile"),
     ] {
         assert!(

@@ -298,7 +298,8 @@ END
                 return count == 3 && execlp("sh", "sh", "-c",
                     "mkdir -p \"$0\"/zsh/site-functions", args[2], NULL);
             }' | cc -g -include unistd.h -x c -o kvnode -
-            grep -q debug_info kvnode; ln kvnode kvcli; ln kvnode kvetcd; ln kvnode chaos"#;
+            grep -q debug_info kvnode
+            for name in kvcli kvetcd kvarchive chaos; do ln kvnode $name; done"#;
         sh(make_programs).unwrap();
         let quick = false;
         run(NATIVE, Some(dir.path().into()), quick, Some(dir.path().into())).unwrap();

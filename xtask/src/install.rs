@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use crate::architecture::{Architecture, NATIVE};
 use crate::{shell, workspace};
 
-pub(crate) const PROGRAMS: [&str; 4] = ["kvnode", "kvcli", "kvetcd", "chaos"];
+pub(crate) const PROGRAMS: [&str; 5] = ["kvnode", "kvcli", "kvetcd", "kvarchive", "chaos"];
 
 pub(crate) fn run(prefix: Option<PathBuf>) -> Result<()> {
     let prefix = prefix.map_or_else(default_prefix, Ok)?;
