@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use crate::install::PROGRAMS;
+use crate::workspace::DEMO_PACKAGES;
 use crate::{cargo, root, shell};
 
 /// Returns a line for each crate that these arguments of `cargo tree` select, with its features.
@@ -18,14 +19,35 @@ fn crates_with_features(selection: &str) -> BTreeSet<String> {
 
 #[test]
 fn no_dependency_is_compiled_with_different_features_for_xtask_programs_and_tests() {
-    let tests = crates_with_features("--workspace");
-    for selection in ["--package=xtask", "--workspace --edges=no-dev"] {
-        let others = crates_with_features(selection);
-        let names = others.difference(&tests).filter_map(|line| line.split_once(" with "));
+    let demo = format!("{DEMO_PACKAGES} --edges=no-dev");
+    for (part, whole) in [
+        ("--package=xtask", "--workspace"),
+        ("--package=xtask --edges=no-dev", demo.as_str()),
+        ("--workspace --edges=no-dev", "--workspace"),
+    ] {
+        let of_part = crates_with_features(part);
+        let of_whole = crates_with_features(whole);
+        let names = of_part.difference(&of_whole).filter_map(|line| line.split_once(" with "));
         let wanted: Vec<&String> = names
-            .flat_map(|(name, _)| tests.iter().filter(move |line| line.starts_with(name)))
+            .flat_map(|(name, _)| of_whole.iter().filter(move |line| line.starts_with(name)))
             .collect();
-        assert!(wanted.is_empty(), "compiled twice; add to xtask/Cargo.toml: {wanted:#?}");
+        assert!(
+            wanted.is_empty(),
+            "compiled twice; add to xtask/Cargo.toml, or to kvarchive/Cargo.toml if only that \
+             program has the crate: {wanted:#?}"
+        );
+    }
+}
+
+#[test]
+fn the_demo_builds_no_crate_that_only_the_archiver_needs() {
+    let demo = crates_with_features(&format!("{DEMO_PACKAGES} --edges=no-dev"));
+    let archiver = crates_with_features("--package=kvarchive --edges=no-dev");
+    // The first three bring most of the others. The last two would come in as features of crates
+    // that the other programs use, too.
+    for name in ["age ", "object_store ", "reqwest ", "futures-macro ", "zeroize_derive "] {
+        assert!(archiver.iter().any(|line| line.starts_with(name)), "{name}is no longer needed");
+        assert_eq!(demo.iter().find(|line| line.starts_with(name)), None);
     }
 }
 

@@ -45,13 +45,22 @@ pub(crate) fn cargo_home() -> Result<PathBuf> {
     home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).context("no HOME")
 }
 
+/// The packages that the demo's build selects. With `kvarchive`, Cargo would download its many
+/// dependencies, and compile those that its features add to the crates of the other programs.
+pub(crate) const DEMO_PACKAGES: &str = "--workspace --exclude=kvarchive";
+
 /// Builds programs with a profile of `Cargo.toml`, and returns their directory.
 ///
 /// It selects the whole workspace, because the selected packages decide the features of their
-/// dependencies. So all jobs share their builds with each other, and with plain Cargo.
+/// dependencies. So the jobs share their builds with each other, and with plain Cargo.
 pub(crate) fn build(profile: &str, programs: &[&str]) -> Result<PathBuf> {
+    build_from("--workspace", profile, programs)
+}
+
+/// Builds programs as [`build`] does, but selects the `packages` that these options of Cargo name.
+pub(crate) fn build_from(packages: &str, profile: &str, programs: &[&str]) -> Result<PathBuf> {
     let mut command = cargo();
-    command.args(["build", "--workspace", "--profile", profile]);
+    command.args(["build", "--profile", profile]).args(packages.split(' '));
     command.args(programs.iter().map(|name| format!("--bin={name}")));
     crate::shell::run(&mut command)?;
     Ok(target_dir().join(if profile == "dev" { "debug" } else { profile }))
