@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Parser};
 use jiff::ZonedDateTime;
 use raft::Index;
@@ -48,6 +49,7 @@ pub(crate) enum Command {
 #[command(group(ArgGroup::new("encryption").args(["recipient", "unencrypted"])))]
 pub(crate) struct RunArgs {
     /// A directory, or s3://BUCKET/FOLDER. Several archivers and clusters may share it
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) target: String,
     /// Encrypt for this public key from `kvarchive keygen`. Any one of several can decrypt
     #[arg(long, env = "KVARCHIVE_RECIPIENT", value_name = "KEY,...", value_delimiter = ',')]
@@ -99,6 +101,7 @@ pub(crate) struct RunArgs {
 #[derive(Args, Debug)]
 pub(crate) struct Source {
     /// A directory, or s3://BUCKET/FOLDER
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) target: String,
     /// The cluster, if the target has several: the beginning of its name in `kvarchive status`
     #[arg(long, value_name = "NAME")]

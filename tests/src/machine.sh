@@ -32,6 +32,8 @@ for target in sysinit basic shutdown network-online machine; do
 done
 pivot_root . mnt
 umount -l /mnt
+# systemd does this itself on a real machine. Without it, services do not get their credentials.
+mount --make-rshared /
 rm -f /etc/kvcli.toml ~/.config/kvcli.toml
 ip link set lo up
 export container=kvraft-machine SYSTEMD_UNIT_PATH=/run/units:/etc/systemd/system:/run/systemd/system:/usr/lib/systemd/system

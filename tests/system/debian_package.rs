@@ -2,12 +2,14 @@
 //! simulated machine with its own systemd.
 
 use tests::host;
-use tests::machine::{Machine, blocks_under, operate_md, shell_blocks};
+use tests::machine::{Machine, blocks_under, operate_md};
 use tests::wait::{WAIT_MAX, wait_for, wait_until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
 const KVCLI: &str = "kvcli --endpoints 10.0.0.1,10.0.0.2,10.0.0.3";
+
+const BACKUP_PAGE: &str = include_str!("../../docs/operate/backup.md");
 
 #[test]
 fn systemd_restarts_killed_and_hung_nodes_and_reloads_them_without_client_errors() {
@@ -122,12 +124,99 @@ fn the_documented_commands_restore_a_cluster_with_its_gateway() {
     machine.run(&format!("{KVCLI} put greeting hello; {KVCLI} put city Turin"));
     wait_until_the_gateway_serves_turin(&machine);
     machine.run(&format!("{KVCLI} backup /srv/monday.backup; {KVCLI} put city Rome"));
-    let mut sections = include_str!("../../docs/operate/backup.md").split("\n## ");
-    let section = sections.find(|text| text.starts_with("Restore the whole")).expect("a section");
-    let said = machine.run(&format!("cd /srv; {}", shell_blocks(section).collect::<String>()));
+    let said = follow(&machine, "Restore the whole cluster");
     assert!(said.contains("systemctl start kvnode@n1") && !said.contains("kvnode run"), "{said}");
     machine.wait_healthy();
     wait_until_the_gateway_serves_turin(&machine);
+}
+
+/// Runs the commands below a heading of docs/operate/backup.md, and returns their output.
+#[track_caller]
+fn follow(machine: &Machine, heading: &str) -> String {
+    let commands = blocks_under(BACKUP_PAGE, heading).concat();
+    machine.run(&format!(
+        "trap '[ $? = 0 ] || journalctl --lines=20' EXIT
+        export KVCLI_ENDPOINTS=10.0.0.1,10.0.0.2,10.0.0.3
+        cd /srv; target=/var/lib/kvarchive; {commands}"
+    ))
+}
+
+#[test]
+fn the_documented_commands_undo_a_mistake_and_restore_a_cluster_from_its_archive() {
+    let name = "the_documented_commands_undo_a_mistake_and_restore_a_cluster_from_its_archive";
+    if host::lacks("systemd", name) {
+        return;
+    }
+    let machine = Machine::with_services();
+    machine.run(&format!("{KVCLI} put greeting hello"));
+    follow(&machine, "Start the archive");
+    follow(&machine, "Watch the archive");
+    wait_for_journal(&machine, "--identifier=kvarchive", "  restorable  ");
+    follow(&machine, "Go back to before a mistake");
+    assert_eq!(machine.run(&format!("{KVCLI} get greeting")), "hello");
+
+    machine.run(&format!("{KVCLI} put city Turin"));
+    wait_until("the last write is in the archive", WAIT_MAX, || {
+        let changes = "kvarchive changes /var/lib/kvarchive --key-file /srv/archive.key";
+        machine.run(changes).contains("Turin")
+    });
+    machine.run("systemctl kill --signal=KILL kvarchive; systemctl stop 'kvnode@*'");
+    follow(&machine, "Lose every machine");
+    machine.run("mv /srv/latest.backup /srv/monday.backup");
+    follow(&machine, "Restore the whole cluster");
+    assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
+    wait_until("the archiver saves the new cluster beside the old one", WAIT_MAX, || {
+        let status = machine.run("kvarchive status /var/lib/kvarchive || true");
+        status.matches(", positions ").count() == 2
+    });
+    let journal = machine.run("journalctl --quiet --output=cat --identifier=kvarchive");
+    assert!(!journal.contains("unknown variable"), "{journal}");
+}
+
+#[test]
+fn the_archive_service_cannot_read_the_private_key_and_stops_at_wrong_settings() {
+    let name = "the_archive_service_cannot_read_the_private_key_and_stops_at_wrong_settings";
+    if host::lacks("systemd", name) {
+        return;
+    }
+    let machine = Machine::with_services();
+    follow(&machine, "Start the archive");
+    follow(&machine, "Watch the archive");
+    // This check holds its copy of the key until it is told to report a gap.
+    machine.run(
+        "cd /etc/systemd/system; mkdir kvarchive-verify.service.d
+        printf '%s\\n' '[Service]' ExecStart= \
+            'ExecStart=sh -c \"until [ -e /srv/enough ]; do sleep 0.1; done; exit 7\"' \
+            > kvarchive-verify.service.d/slow.conf
+        systemctl daemon-reload; systemctl start --no-block kvarchive-verify",
+    );
+    let can_read = |unit: &str, file: &str| {
+        let pid = machine.number(unit, "MainPID");
+        let script = format!(
+            "nsenter --target {pid} --mount --user --setuid $(id -u kvnode) \
+             --setgid $(id -g kvnode) cat {file}"
+        );
+        machine.try_run(&script).expect("it runs").code == 0
+    };
+    let copy = "/run/credentials/kvarchive-verify.service/archive.key";
+    wait_until("the check has the key", WAIT_MAX, || can_read("kvarchive-verify", copy));
+    assert!(can_read("kvarchive", "/etc/kvnode/archive.pem"));
+    let through_proc =
+        format!("/proc/{}/root{copy}", machine.number("kvarchive-verify", "MainPID"));
+    for file in ["/etc/kvnode/archive.key", copy, &through_proc, "/var/lib/kvnode/n1/identity"] {
+        assert!(!can_read("kvarchive", file), "{file}");
+    }
+    machine.run("touch /srv/enough");
+    wait_until("the check has ended", WAIT_MAX, || {
+        machine.property("kvarchive-verify", "ActiveState") != "activating"
+    });
+    assert_eq!(machine.property("kvarchive-verify", "Result"), "success");
+
+    machine.run("sed -i /TARGET/d /etc/kvnode/archive.env; systemctl restart kvarchive || true");
+    wait_until("systemd has given up", WAIT_MAX, || {
+        machine.property("kvarchive", "ActiveState") == "failed"
+    });
+    assert_eq!(machine.number("kvarchive", "ExecMainStatus"), 2);
 }
 
 #[test]
@@ -160,8 +249,7 @@ fn the_backup_service_ignores_the_settings_file_of_the_system() {
         return;
     }
     let machine = Machine::with_services();
-    let page = include_str!("../../docs/operate/backup.md");
-    let steps = blocks_under(page, "Daily backups")[0];
+    let steps = blocks_under(BACKUP_PAGE, "Daily backups")[0];
     machine.run(&format!("touch /etc/kvcli.toml; chmod 600 /etc/kvcli.toml; cd /srv; {steps}"));
 }
 
@@ -268,6 +356,27 @@ fn make_next_version(machine: &Machine) {
         sed -i 's/^Version: .*/&+next/' next/DEBIAN/control; dpkg-deb -Znone --build next \
          kvraft_next.deb",
     );
+}
+
+#[test]
+#[ignore = "full tier"]
+fn an_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_with_its_key() {
+    let name = "an_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_with_its_key";
+    if host::lacks("systemd", name) {
+        return;
+    }
+    let machine = Machine::with_services();
+    follow(&machine, "Start the archive");
+    follow(&machine, "Watch the archive");
+    let before = machine.number("kvarchive", "MainPID");
+    machine.run("dpkg --install /srv/kvraft_*.deb");
+    assert!(![0, before].contains(&machine.number("kvarchive", "MainPID")));
+
+    machine.run("cp /usr/bin/kvarchive /srv; dpkg --purge kvraft");
+    assert_eq!(machine.number("kvarchive", "MainPID"), 0);
+    let left = machine.run("find /etc/kvnode/* /etc/systemd -name '*archive*'");
+    assert_eq!(left, "/etc/kvnode/archive.key");
+    machine.run(&format!("/srv/kvarchive extract /var/lib/kvarchive /srv/b --key-file {left}"));
 }
 
 #[test]

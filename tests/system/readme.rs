@@ -289,8 +289,10 @@ fn the_unit_file_stays_within_its_systemd_analyze_security_threshold() {
     ) {
         return;
     }
-    let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/systemd/kvnode@.service");
-    let mut command = programs::command("systemd-analyze");
-    command.args(["security", "--offline=true", "--threshold=11", unit]);
-    CommandOutput::run(command, b"").expect_code(0);
+    for name in ["kvnode@", "kvarchive", "kvarchive-verify"] {
+        let unit = format!("{}/../packaging/systemd/{name}.service", env!("CARGO_MANIFEST_DIR"));
+        let mut command = programs::command("systemd-analyze");
+        command.args(["security", "--offline=true", "--threshold=11", &unit]);
+        CommandOutput::run(command, b"").expect_code(0);
+    }
 }

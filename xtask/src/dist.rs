@@ -76,11 +76,6 @@ fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()
     copy_programs(architecture, programs, usr)?;
     copy(&root().join("packaging/systemd/backup"), "lib/kvraft/backup", 0o755)?;
     for (from, to) in [
-        ("packaging/systemd/kvnode@.service", "lib/systemd/system/kvnode@.service"),
-        ("packaging/systemd/kvetcd.service", "lib/systemd/system/kvetcd.service"),
-        ("packaging/systemd/kvnode.target", "lib/systemd/system/kvnode.target"),
-        ("packaging/systemd/kvraft-backup.service", "lib/systemd/system/kvraft-backup.service"),
-        ("packaging/systemd/kvraft-backup.timer", "lib/systemd/system/kvraft-backup.timer"),
         ("packaging/systemd/kvnode.sysusers.conf", "lib/sysusers.d/kvnode.conf"),
         ("packaging/systemd/chaos.conf", "share/kvraft/chaos.conf"),
         ("packaging/kvnode.toml", "share/kvraft/kvnode.toml"),
@@ -94,6 +89,10 @@ fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()
     for file in crate::workspace::files()? {
         if let Some(name) = file.strip_prefix("chaos/systems/") {
             copy(&root().join(&file), &format!("share/kvraft/systems/{name}"), 0o644)?;
+        } else if let Some(name) = file.strip_prefix("packaging/systemd/")
+            && [".service", ".target", ".timer"].iter().any(|kind| name.ends_with(kind))
+        {
+            copy(&root().join(&file), &format!("lib/systemd/system/{name}"), 0o644)?;
         } else if let Some(name) = file.strip_prefix("packaging/ansible/")
             && !name.starts_with("tests/")
         {

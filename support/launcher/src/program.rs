@@ -39,13 +39,13 @@ fn is_executable(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
-/// Returns a command that does not inherit our `KVNODE_`, `KVCLI_` and `KVETCD_` variables, which
-/// are settings for other nodes and clients. For the same reason, a `kvcli` that it runs reads no
-/// settings file.
+/// Returns a command that does not inherit the variables of our programs, such as `KVCLI_TLS`,
+/// which are settings for other nodes and clients. For the same reason, a `kvcli` that it runs
+/// reads no settings file.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
-        if ["KVNODE_", "KVCLI_", "KVETCD_"]
+        if ["KVNODE_", "KVCLI_", "KVETCD_", "KVARCHIVE_"]
             .iter()
             .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
         {
