@@ -180,3 +180,100 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="KvnodeClockDiffers", severity="warning"}', value: 1}
+
+  - name: one archiver cannot upload, and later the other
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 1x40}
+      - {series: 'up{job="kvarchive", instance="a2"}', values: 1x40}
+      - {series: 'kvarchive_restorable_timestamp_seconds{job="kvarchive", instance="a1"}', values: 0x40}
+      - {series: 'kvarchive_restorable_timestamp_seconds{job="kvarchive", instance="a2"}', values: 0+60x20 1200x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 32m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveTooOld", severity="critical"}', value: 1}
+
+  - name: one archiver stops, and later the other
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 0x40}
+      - {series: 'up{job="kvarchive", instance="a2"}', values: 1x20 0x20}
+      - {series: 'kvarchive_restorable_timestamp_seconds{job="kvarchive", instance="a2"}', values: 0+60x20 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 27m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveTooOld", severity="critical"}', value: 1}
+
+  - name: the only archiver misses entries
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 1x150}
+      - {series: 'kvarchive_gaps_total{job="kvarchive", instance="a1"}', values: 0x70 1x80}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 75m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveGap", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 140m
+        exp_samples: []
+
+  - name: an archiver finds a gap when it returns after hours
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 0x70 1x80}
+      - {series: 'kvarchive_gaps_total{job="kvarchive", instance="a1"}', values: _x71 1x80}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 75m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveGap", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 140m
+        exp_samples: []
+
+  - name: one archiver misses entries that the other has, and later both miss some
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 1x100}
+      - {series: 'up{job="kvarchive", instance="a2"}', values: 1x100}
+      - {series: 'kvarchive_gaps_total{job="kvarchive", instance="a1"}', values: 0x70 1x10 2x20}
+      - {series: 'kvarchive_gaps_total{job="kvarchive", instance="a2"}', values: 0x81 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 75m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 85m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveGap", severity="warning"}', value: 1}
+
+  - name: one archiver misses entries while the other is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 1x100}
+      - {series: 'up{job="kvarchive", instance="a2"}', values: 1x68 0x3 1x30}
+      - {series: 'kvarchive_gaps_total{job="kvarchive", instance="a1"}', values: 0x70 1x30}
+      - {series: 'kvarchive_gaps_total{job="kvarchive", instance="a2"}', values: 0x68 _x4 0x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveGap", severity="warning"}', value: 1}

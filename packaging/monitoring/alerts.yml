@@ -7,6 +7,11 @@
 #       tls_config: {ca_file: ca.crt, cert_file: client-prometheus.crt, key_file: client-prometheus.key}
 #
 # That certificate needs no user and no role: kvnode certs client prometheus
+#
+# If you run kvarchive with KVARCHIVE_LISTEN_METRICS, make the archivers of one target a job, whose name begins with kvarchive:
+#
+#     - job_name: kvarchive
+#       static_configs: [{targets: ["10.0.0.1:7417", "10.0.0.2:7417"]}]
 groups:
   - name: kvnode
     rules:
@@ -175,3 +180,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has got {{ $value }} new leaders in an hour"
           description: Each change delays writes. Machines that stall and links that break cause them; see kvcli doctor.
+
+      - alert: KvarchiveTooOld
+        expr: time() - max by (job) (kvarchive_restorable_timestamp_seconds) > 300 or max by (job) (up{job=~"kvarchive.*"}) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive of {{ $labels.job }} is too old, or no archiver answers"
+          description: Recent writes would be lost with the cluster. `journalctl -u kvarchive` says why.
+
+      # A gap that an archiver finds at its start is counted before the first scrape. The last line
+      # finds an archiver that has run all the time without a gap, and so has saved those entries.
+      - alert: KvarchiveGap
+        expr: |
+          count by (job) (increase(kvarchive_gaps_total[1h]) > 0 or (kvarchive_gaps_total > 0 unless kvarchive_gaps_total offset 1h))
+          unless on (job)
+          (min_over_time(up{job=~"kvarchive.*"}[1h]) == 1 and kvarchive_gaps_total == kvarchive_gaps_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "An archiver of {{ $labels.job }} has missed entries in the last hour"
+          description: "`kvarchive status` shows which moments cannot be restored. A second archiver on another machine prevents most gaps."

@@ -91,3 +91,25 @@ fn encode(state: &State) -> String {
     prometheus_client::encoding::text::encode(&mut text, &registry).expect("a string takes it");
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn names(text: &str) -> BTreeSet<&str> {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        words.filter(|word| word.starts_with("kvarchive_")).collect()
+    }
+
+    #[test]
+    fn every_metric_is_documented_and_every_metric_of_the_alerts_exists() {
+        let text = encode(&State::default());
+        let served: BTreeSet<&str> =
+            text.lines().filter(|line| !line.starts_with('#')).flat_map(names).collect();
+        assert_eq!(names(include_str!("../../../docs/operate/monitoring.md")), served);
+        let of_alerts = names(include_str!("../../../packaging/monitoring/alerts.yml"));
+        assert!(!of_alerts.is_empty() && of_alerts.is_subset(&served), "{of_alerts:?}");
+    }
+}

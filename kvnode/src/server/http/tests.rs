@@ -401,9 +401,9 @@ fn the_documentation_explains_every_alert() {
         .filter_map(|line| line.trim().strip_prefix("- alert: "));
     let rows = include_str!("../../../../docs/operate/monitoring.md")
         .lines()
-        .filter_map(|line| line.strip_prefix("| `Kvnode"));
+        .filter_map(|line| line.strip_prefix("| `Kv"));
     let explained: Vec<String> =
-        rows.map(|row| format!("Kvnode{}", row.split('`').next().unwrap())).collect();
+        rows.map(|row| format!("Kv{}", row.split('`').next().unwrap())).collect();
     assert_eq!(explained, alerts.collect::<Vec<_>>());
 }
 
