@@ -8,7 +8,8 @@ RUN cargo xtask dist /dist && \
     mkdir /data
 
 FROM scratch
-COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /dist/bin/kvetcd /usr/bin/
+COPY --from=build /dist/bin/kvnode /dist/bin/kvcli /dist/bin/kvetcd /dist/bin/kvarchive /usr/bin/
+COPY --from=build /dist/share/kvraft/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /dist/share/doc/kvraft/copyright /usr/share/doc/kvraft/
 COPY --from=build /dist/share/doc/kvraft/LICENSE* /usr/share/doc/kvraft/
 COPY --from=build --chown=10001:10001 /data /data

@@ -91,6 +91,17 @@ services:
     healthcheck: {disable: true} # that of the image is for a node
     tmpfs: [/data] # otherwise each new container would leave an empty volume behind
     ports: ["127.0.0.1:2379:2379"]
+  # The continuous backup.
+  archive:
+    <<: *node
+    profiles: [archive]
+    entrypoint: [kvarchive]
+    command: [run, /data/archive]
+    environment:
+      KVARCHIVE_ENDPOINTS: n1,n2,n3
+      KVARCHIVE_UNENCRYPTED: "true"
+    healthcheck: {disable: true}
+    volumes: ["archive:/data"]
 
 volumes:
   n1:
@@ -98,3 +109,5 @@ volumes:
   n3:
   n4:
   n5:
+  # External, so that `down --volumes` does not delete the archive together with the cluster.
+  archive: {name: kvraft-archive, external: true}

@@ -6,7 +6,8 @@ FROM scratch AS build
 WORKDIR /data
 
 FROM scratch
-COPY bin/kvnode bin/kvcli bin/kvetcd /usr/bin/
+COPY bin/kvnode bin/kvcli bin/kvetcd bin/kvarchive /usr/bin/
+COPY share/kvraft/ca-certificates.crt /etc/ssl/certs/
 COPY share/doc/kvraft/copyright /usr/share/doc/kvraft/
 COPY share/doc/kvraft/LICENSE* /usr/share/doc/kvraft/
 COPY --from=build --chown=10001:10001 /data /data

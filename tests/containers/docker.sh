@@ -69,6 +69,25 @@ back_up_and_restore() {
     prints 'n1?n2?n3' docker compose ps --services
 }
 
+start_archive() {
+    follow 'Archive the log'
+    soon docker compose exec archive kvarchive status /data/archive
+    follow 'Archive the log' 2
+    kvcli backup verify latest.backup
+    # Without the image's CAs, the archiver would fail before it tries to connect.
+    fails '*Connection refused*' docker compose exec --env AWS_ENDPOINT_URL=https://127.0.0.1:1 \
+        --env AWS_SKIP_SIGNATURE=true archive kvarchive status s3://bucket
+}
+
+# The restore has deleted the volumes of the cluster, but must have left that of the archive.
+use_and_delete_archive() {
+    docker compose run --rm -T archive extract /data/archive - > latest.backup
+    kvcli delete hello
+    kvcli load latest.backup
+    prints 'after the backup' kvcli get hello
+    follow 'Archive the log' 3
+}
+
 remove() {
     follow 'Remove the cluster'
     prints '' docker ps --all --quiet
@@ -81,7 +100,9 @@ short() {
     follow 'Make the image' 3
     found
     kill_and_return_at_a_new_address
+    start_archive
     back_up_and_restore
+    use_and_delete_archive
     remove
 }
 

@@ -30,7 +30,8 @@ install_compose() { unpack_from_trixie docker-compose; }
 
 # What Rust's image adds to Rust, for the stage of packaging/Dockerfile that compiles.
 install_debian() {
-    mmdebstrap --quiet --variant=essential --include=gcc,libc6-dev bookworm root.tar "$(mirror)"
+    mmdebstrap --quiet --variant=essential --include=ca-certificates,gcc,libc6-dev \
+        bookworm root.tar "$(mirror)"
 }
 
 install_kubernetes() {

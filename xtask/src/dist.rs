@@ -42,6 +42,7 @@ pub(crate) fn run(
         let mut chaos = architecture.command(&files.join("usr/bin/chaos"));
         shell::run(chaos.args(["story", "all", "--out"]).arg(doc.join("stories")))?;
         collect_licences(architecture, &doc)?;
+        collect_public_cas(&files.join("usr/share/kvraft/ca-certificates.crt"))?;
         pack_tarball(architecture, &files, &to)?;
         pack_deb(architecture, &files, &to, "-Zxz")?;
         write_checksums(&to)?;
@@ -105,6 +106,17 @@ fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Writes the public CAs into one file for the image, in which `kvarchive` needs them to reach a
+/// bucket. It takes Mozilla's list, because the bundle in `/etc` may have private CAs as well.
+fn collect_public_cas(to: &Path) -> Result<()> {
+    let script = "cat /usr/share/ca-certificates/mozilla/*.crt";
+    let bundle = shell::output("sh", &["-c", script]).unwrap_or_default();
+    if bundle.is_empty() {
+        println!("the CAs are left out, so do not publish these packages: `{script}` has failed");
+    }
+    write(to, bundle.as_bytes(), 0o644)
 }
 
 /// Returns the file name of a tarball.
@@ -185,7 +197,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
 }
 
 /// Writes to `doc` the licences of everything that is linked statically: crates, Rust's standard
-/// library and the C library.
+/// library and the C library. It adds the licence of the public CAs.
 fn collect_licences(architecture: Architecture, doc: &Path) -> Result<()> {
     let rustc = architecture.rustc().unwrap_or_else(|| "rustc".to_owned());
     let sysroot = shell::output(&rustc, &["--print=sysroot"]).context("cannot run rustc")?;
@@ -201,6 +213,7 @@ fn collect_licences(architecture: Architecture, doc: &Path) -> Result<()> {
         rust,
         (glibc.as_str(), "LICENSES-GLIBC"),
         ("/usr/share/common-licenses/LGPL-2.1", "LICENSES-GLIBC-LGPL"),
+        ("/usr/share/doc/ca-certificates/copyright", "LICENSES-CA-CERTIFICATES"),
     ] {
         if let Err(error) = std::fs::copy(from, doc.join(name)) {
             println!("{name} is left out, so do not publish these packages: {from}: {error}");
