@@ -42,7 +42,13 @@ fn the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time() {
         return;
     }
     let site = Site::start(3);
-    site.follow("Set up a cluster");
+    // Archivers come with the first run, to save one. A directory stands in for their bucket.
+    let mut commands = Site::commands("Set up a cluster");
+    let archive = Site::commands("Archive the log").concat();
+    let archive = archive.replace("s3://my-bucket", "/var/lib/kvarchive");
+    commands.insert(2, &archive);
+    commands.insert(0, "export ANSIBLE_VERBOSITY=3 ANSIBLE_DIFF_ALWAYS=true\n");
+    let mut output = site.run(&commands.concat());
     assert_eq!(site.run("kvcli get greeting"), "hello");
     site.run("kvnode certs client stranger");
     site.expect_failure("kvcli --tls certs/client-stranger.pem get greeting", &["not a user"]);
@@ -57,15 +63,28 @@ fn the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time() {
         }
     }
 
-    let mut output = site.expect_no_change("-e kvraft_found=true -vvv --diff");
-    let change =
-        format!("{PLAYBOOK} -vvv --diff -e '{{kvraft_settings: {{max-data-bytes: 1GiB}}}}'");
+    let archivers =
+        || Vec::from_iter(site.hosts.iter().map(|host| host.number("kvarchive", "MainPID")));
+    let before = archivers();
+    assert!(matches!(before[..], [db1, db2, 0] if db1 != 0 && db2 != 0), "{before:?}");
+    site.hosts[0]
+        .run(&format!("grep -zx AWS_SECRET_ACCESS_KEY=my-secret /proc/{}/environ", before[0]));
+
+    output += &site.expect_no_change("-e kvraft_found=true -vvv --diff");
+    assert_eq!(archivers(), before);
+    let change = format!(
+        "{PLAYBOOK} -vvv --diff \
+         -e '{{kvraft_settings: {{max-data-bytes: 1GiB}}, kvraft_archive_hosts: [db1]}}'"
+    );
     output += &site.expect_rolling_restart(|| {
         site.under_writes("", || site.run(&format!("kvnode certs renew; {change}")))
     });
     site.run("kvcli status -o json | jq -e 'all(.nodes[]; .max_data_bytes == 1073741824)'");
-    assert!(!output.contains("PRIVATE KEY"), "{output}");
-    for file in ["ca", "client-admin", "node-db1"] {
+    assert!(matches!(archivers()[..], [db1, 0, 0] if db1 != 0 && db1 != before[0]));
+    site.run("ssh db1 sudo cat /etc/kvnode/archive.pem | cmp - certs/client-kvarchive.pem");
+    site.hosts[1].run("test ! -e /etc/kvnode/archive.pem; ls /var/lib/kvarchive/prod/*/base");
+    assert!(!output.contains("PRIVATE KEY") && !output.contains("my-secret"), "{output}");
+    for file in ["ca", "client-admin", "client-kvarchive", "node-db1"] {
         assert!(!output.contains(&secret(file)), "{output}");
     }
 }

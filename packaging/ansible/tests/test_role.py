@@ -54,7 +54,8 @@ class Plan(unittest.TestCase):
             self.wanted[host] = dict(
                 name=host, address=host, listen="", client_port=7117, peer_port=7217, settings={},
                 host_settings={}, certificate_hosts=[], package=package, variables=[],
-                renew_days=60, timeout_seconds=300,
+                renew_days=60, timeout_seconds=300, archive_hosts=[], archive_target="",
+                archive_recipient="", archive_keep="", archive_environment={},
                 login=dict(connection="ssh", host=host, port="", user="", key="", options=""),
             )
             self.certs["issued"][f"node-{host}"] = issued([host])
@@ -65,6 +66,7 @@ class Plan(unittest.TestCase):
                 is_serving=True, is_restart_pending=False, has_data=True, other_nodes=[],
                 identity=dict(cluster_id="a1", name=host), members=copy.deepcopy(members),
                 certificate=dict(issued([host]), has_right_mode=True), settings=None,
+                archiver=dict(heading=None, is_current=False),
             )
         for host, facts in self.found.items():
             text = plan.node_settings(host, self.wanted, self.found)
@@ -77,7 +79,9 @@ class Plan(unittest.TestCase):
     def expect_problem(self, words, may_found=False):
         with self.assertRaises(plan.Problems) as caught:
             self.make_plan(may_found)
-        self.assertIn(words, "\n".join(caught.exception.args))
+        problems = "\n".join(caught.exception.args)
+        self.assertIn(words, problems)
+        return problems
 
     def wipe(self, *hosts):
         for host in hosts:
@@ -290,6 +294,78 @@ class Plan(unittest.TestCase):
     def test_a_revoked_certificate_is_neither_renewed_nor_installed(self):
         self.certs["issued"]["node-db2"].update(is_revoked=True, has_current_cas=False)
         self.expect_problem("node-db2.pem is revoked")
+
+    def add_archiver(self):
+        """Gives db2 an archiver that matches the inventory."""
+        for host, want in self.wanted.items():
+            want.update(archive_hosts=["db2"], archive_target="s3://b", archive_recipient="age1x",
+                        archive_environment={"AWS_SECRET_ACCESS_KEY": "hush"})
+            for checksums in (want["package"]["files"], self.found[host]["files"]):
+                checksums["/usr/bin/kvarchive"] = "1"
+        self.certs["issued"]["client-kvarchive"] = issued([])
+        self.found["db2"]["archiver"] = dict(
+            heading=plan.ARCHIVE_HEADER, is_current=True,
+            checksum=plan.checksum_of(plan.archive_settings("db2", self.wanted)),
+            certificate=dict(checksum="1", has_right_mode=True),
+        )
+
+    def test_each_kind_of_difference_restarts_an_archiver_but_no_node(self):
+        self.add_archiver()
+        self.assertFalse(self.make_plan()["has_changes"])
+        for change in (
+            lambda: self.wanted["db2"].update(archive_keep="7d"),
+            lambda: self.wanted["db2"]["archive_environment"].update(AWS_REGION="hush"),
+            lambda: self.found["db2"]["archiver"].update(is_current=False),
+            lambda: self.found["db2"]["archiver"].update(certificate=None),
+            lambda: self.certs["issued"]["client-kvarchive"].update(until_seconds=NOW),
+        ):
+            self.add_archiver()
+            change()
+            made = self.make_plan()
+            self.assertEqual(made["archivers"], {"db2": "start"})
+            self.assertEqual(made["turns"], [])
+            self.assertNotIn("hush", str(made))
+        self.assertEqual(made["certs_commands"], [["client", "kvarchive"]])
+
+    def test_an_archiver_is_replaced_or_removed_only_if_the_role_has_set_it_up(self):
+        self.add_archiver()
+        self.found["db1"]["archiver"]["heading"] = plan.ARCHIVE_HEADER
+        self.found["db3"]["archiver"]["heading"] = ""
+        self.assertEqual(self.make_plan()["archivers"], {"db1": "remove", "db2": "keep"})
+        self.found["db2"]["archiver"]["heading"] = ""
+        self.expect_problem("archive.env was written by hand")
+
+    def test_mistakes_in_the_variables_of_an_archiver_are_named_without_its_secrets(self):
+        for mistake, words in (
+            (dict(archive_hosts="db2"), "must be a list"),
+            (dict(archive_hosts=["db9"]), "must be a list of hosts of the cluster"),
+            (dict(archive_hosts=[]), "No host would run an archiver"),
+            (dict(archive_target=""), "set kvraft_archive_target"),
+            (dict(archive_recipient=""), "set kvraft_archive_recipient"),
+            (dict(archive_recipient="AGE-SECRET-KEY-hush"), "set kvraft_archive_recipient"),
+            (dict(archive_environment="A=hush"), "must be a mapping"),
+            (dict(archive_environment={"A=hush": None}), "not the name of a variable"),
+            (dict(archive_environment={"A": ""}), "A in kvraft_archive_environment is empty"),
+            (dict(archive_environment={"A": "hush\nB=1"}), "several lines"),
+            (dict(archive_environment={"KVARCHIVE_TLS": "x"}), "remove KVARCHIVE_TLS"),
+            (dict(package=dict(path="/old.deb", files={})), "/old.deb is too old"),
+        ):
+            with self.subTest(words):
+                self.setUp()
+                self.add_archiver()
+                self.wanted["db2"].update(mistake)
+                self.assertNotIn("hush", self.expect_problem(words))
+
+    def test_the_settings_of_an_archiver_are_quoted_for_systemd(self):
+        self.add_archiver()
+        environment = {"A": 'a"\\$b', "KVARCHIVE_UNENCRYPTED": True}
+        self.wanted["db2"].update(archive_recipient="", archive_environment=environment)
+        self.make_plan()
+        text = plan.archive_settings("db2", self.wanted)
+        self.assertTrue(text.endswith('A="a\\"\\\\\\$b"\nKVARCHIVE_UNENCRYPTED="true"\n'), text)
+        self.assertNotIn("RECIPIENT", text)
+        with mock.patch.object(node, "read", return_value=text):
+            self.assertEqual(node.read_environment("archive.env")["A"], environment["A"])
 
     def test_the_plan_knows_exactly_the_variables_of_the_role(self):
         lines = (ROLE / "defaults/main.yml").read_text().splitlines()

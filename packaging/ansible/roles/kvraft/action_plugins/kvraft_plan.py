@@ -3,7 +3,8 @@
 The functions here change nothing and only return data, so tests/test_role.py can try them without
 any host. In their arguments:
 
-- `wanted` has for each host what the inventory asks for, as collected in tasks/plan.yml.
+- `wanted` has for each host what the inventory asks for, as collected in tasks/plan.yml. That
+  includes secrets, which only `archive_settings` may return.
 - `found` has for each host the result of the step `inspect` of the module kvraft_node.
 - `certs` is the result of the filter kvraft_read_certs.
 """
@@ -23,8 +24,13 @@ from ansible.plugins.action import ActionBase
 # tells whether somebody has edited them.
 HEADER = "# Written by Ansible, so change kvraft_settings in the inventory instead. Checksum: "
 
+# The first line of an archiver's settings. The role replaces or removes no file without it.
+ARCHIVE_HEADER = "# Written by Ansible, so change kvraft_archive_* in the inventory instead."
+
 VARIABLES = [
-    "kvraft_address", "kvraft_certificate_hosts", "kvraft_certs_dir", "kvraft_client_port",
+    "kvraft_address", "kvraft_archive_environment", "kvraft_archive_hosts", "kvraft_archive_keep",
+    "kvraft_archive_recipient", "kvraft_archive_target",
+    "kvraft_certificate_hosts", "kvraft_certs_dir", "kvraft_client_port",
     "kvraft_found", "kvraft_group", "kvraft_host_settings", "kvraft_listen", "kvraft_name",
     "kvraft_package", "kvraft_peer_port", "kvraft_renew_days", "kvraft_settings",
     "kvraft_timeout_seconds",
@@ -34,6 +40,12 @@ VARIABLES = [
 OWN_SETTINGS = [
     "name", "cluster", "data-dir", "listen-client", "listen-peer", "advertise-client",
     "advertise-peer", "tls", "tls-cert", "tls-key", "tls-ca",
+]
+
+# The variables of an archiver that follow from the role's variables.
+OWN_ARCHIVE_VARIABLES = [
+    "KVARCHIVE_TARGET", "KVARCHIVE_RECIPIENT", "KVARCHIVE_KEEP", "KVARCHIVE_ENDPOINTS",
+    "KVARCHIVE_TLS",
 ]
 
 # The limits of the numeric variables. The service may not use a privileged port, and a certificate
@@ -62,6 +74,7 @@ def check_inventory(wanted):
     """Checks what can be checked without a host, and returns the addresses of the nodes."""
     stop_at(problem for host, want in wanted.items() for problem in host_mistakes(host, want))
     stop_at(duplicates(wanted))
+    stop_at(problem for host in wanted for problem in archive_mistakes(host, wanted))
     return dict(
         endpoints=[address(want, "client_port") for want in wanted.values()],
         peer_addresses=[address(want, "peer_port") for want in wanted.values()],
@@ -76,7 +89,7 @@ def host_mistakes(host, want):
     if "error" in want["package"]:
         yield want["package"]["error"]
     name = str(want["name"])
-    if not is_host_name(name) or name == "admin":
+    if not is_host_name(name) or name in ("admin", "kvarchive"):
         yield (f"{host}: a node cannot be called {name!r}. Set kvraft_name to a name such as n1, "
                "with letters, digits and hyphens.")
     extra_hosts = want["certificate_hosts"]
@@ -99,6 +112,48 @@ def host_mistakes(host, want):
         for key in want[field]:
             if key in OWN_SETTINGS:
                 yield f"{host}: remove {key} from kvraft_{field}, because the role sets it."
+
+
+def archive_mistakes(host, wanted):
+    want = wanted[host]
+    hosts = want["archive_hosts"]
+    if not isinstance(hosts, list) or not all(str(name) in wanted for name in hosts):
+        yield f"kvraft_archive_hosts must be a list of hosts of the cluster, such as [{host}]."
+        return
+    if host not in hosts:
+        if want["archive_target"] and not archive_hosts(wanted):
+            yield ("No host would run an archiver. Name some in kvraft_archive_hosts, or remove "
+                   "kvraft_archive_target.")
+        return
+    if "/usr/bin/kvarchive" not in want["package"]["files"]:
+        yield f"{host} cannot run an archiver, because {want['package']['path']} is too old."
+    if not re.fullmatch(r"(s3://|/).+", str(want["archive_target"])):
+        yield f"{host}: set kvraft_archive_target to s3://BUCKET/FOLDER, or to an absolute path."
+    environment = want["archive_environment"]
+    if not isinstance(environment, dict):
+        yield f"{host}: kvraft_archive_environment must be a mapping, such as {{AWS_REGION: auto}}."
+        return
+    is_encrypted = want["archive_recipient"] or "KVARCHIVE_UNENCRYPTED" not in environment
+    if is_encrypted and not re.fullmatch(r"age1\w+(, *age1\w+)*", str(want["archive_recipient"])):
+        yield (f"{host}: set kvraft_archive_recipient to the public key that `kvarchive keygen` "
+               "prints, which begins with age1.")
+    for name, value in environment.items():
+        if not re.fullmatch(r"[A-Za-z_]\w*", str(name)):
+            yield f"{host}: a key of kvraft_archive_environment is not the name of a variable."
+        elif name in OWN_ARCHIVE_VARIABLES:
+            yield f"{host}: remove {name} from kvraft_archive_environment. The role sets it."
+        # A lookup of a secret that is missing must not take it away from a working archiver.
+        elif value is None or not re.fullmatch(r".+", str(value)):
+            yield f"{host}: {name} in kvraft_archive_environment is empty, or has several lines."
+
+
+def archive_hosts(wanted):
+    return [host for host, want in wanted.items() if host in want["archive_hosts"]]
+
+
+def client_names(wanted):
+    """Returns the users whose certificates the role issues."""
+    return ["admin", "kvarchive"] if archive_hosts(wanted) else ["admin"]
 
 
 def duplicates(wanted):
@@ -124,6 +179,7 @@ def make_plan(wanted, found, certs, may_found, now_seconds):
     stop_at([
         *missing_members(wanted, found),
         *settings_that_would_be_lost(wanted, found),
+        *archivers_that_would_be_lost(wanted, found),
         *wrong_certificates(wanted, found, certs),
         *obstacles_to_issuing(certs, commands),
         *obstacles_to_founding(certs, is_founding),
@@ -138,6 +194,7 @@ def make_plan(wanted, found, certs, may_found, now_seconds):
     plan = dict(
         nodes=nodes,
         turns=turns,
+        archivers=plan_archivers(wanted, found, certs, commands, nodes),
         has_data=has_data,
         founder=next(iter(wanted)) if is_founding else "",
         needs_admin=is_founding or certs["is_admin_pending"],
@@ -240,6 +297,13 @@ def settings_that_would_be_lost(wanted, found):
                    "ports in the inventory agree with that. You can change them in a later run.")
 
 
+def archivers_that_would_be_lost(wanted, found):
+    for host in archive_hosts(wanted):
+        if found[host]["archiver"]["heading"] not in (None, ARCHIVE_HEADER):
+            yield (f"{host}: /etc/kvnode/archive.env was written by hand. Copy its settings to the "
+                   "variables kvraft_archive_*, and delete the file.")
+
+
 def lost_addresses(want, present, found):
     """Returns the addresses in a node's `present` settings that it would no longer have."""
     members = dict(member.partition("=")[::2] for member in present.get("cluster", "").split(","))
@@ -267,7 +331,8 @@ def wrong_certificates(wanted, found, certs):
         elif installed and installed["issuer"] not in certs["authorities"]:
             yield (f"{host}: {path} is from another CA than {directory}/ca.crt, so the host may "
                    "belong to another cluster. Correct the host or kvraft_certs_dir.")
-    for file in [f"node-{want['name']}" for want in wanted.values()] + ["client-admin"]:
+    clients = [f"client-{name}" for name in client_names(wanted)]
+    for file in [f"node-{want['name']}" for want in wanted.values()] + clients:
         if certs["issued"].get(file, {}).get("is_revoked"):
             yield (f"{directory}/{file}.pem is revoked. Delete {file}.* there, and the next run "
                    "makes a new key and certificate.")
@@ -306,9 +371,10 @@ def certs_commands(wanted, certs, renew_before_seconds):
             # Clients may rely on hosts that were added by hand, so those stay.
             kept = [host for host in present if host != canonical(want["name"])]
             commands.append(["node", want["name"], *dict.fromkeys(hosts + kept)])
-    admin = certs["issued"].get("client-admin")
-    if admin is None or not is_current(admin):
-        commands.append(["client", "admin"])
+    for name in client_names(wanted):
+        issued = certs["issued"].get(f"client-{name}")
+        if issued is None or not is_current(issued):
+            commands.append(["client", name])
     return commands
 
 
@@ -344,6 +410,45 @@ def plan_node(host, wanted, found, certs, commands, now_seconds):
         is_enabled=facts["is_enabled"],
         is_serving=facts["is_serving"],
     )
+
+
+def plan_archivers(wanted, found, certs, commands, nodes):
+    """Returns `start`, `keep` or `remove` for each host that has or needs an archiver of ours."""
+    archivers = {}
+    for host, facts in found.items():
+        present = facts["archiver"]
+        if host in archive_hosts(wanted):
+            is_current = (
+                present["is_current"]
+                and "package" not in nodes[host]["changes"]
+                and present["checksum"] == checksum_of(archive_settings(host, wanted))
+                and ["client", "kvarchive"] not in commands
+                and has_certificate(certs["issued"]["client-kvarchive"], present["certificate"])
+            )
+            archivers[host] = "keep" if is_current else "start"
+        elif present["heading"] == ARCHIVE_HEADER:
+            archivers[host] = "remove"
+    return archivers
+
+
+def archive_settings(host, wanted):
+    """Returns the content of /etc/kvnode/archive.env, which has secrets."""
+    want = wanted[host]
+    variables = {
+        "KVARCHIVE_TARGET": want["archive_target"],
+        "KVARCHIVE_RECIPIENT": want["archive_recipient"],
+        "KVARCHIVE_KEEP": want["archive_keep"],
+        "KVARCHIVE_ENDPOINTS": ",".join(address(other, "client_port") for other in wanted.values()),
+        "KVARCHIVE_TLS": "/etc/kvnode/archive.pem",
+        **dict(sorted(want["archive_environment"].items())),
+    }
+    lines = [ARCHIVE_HEADER]
+    for name, value in variables.items():
+        if value not in ("", None):
+            text = json.dumps(value) if isinstance(value, bool) else str(value)
+            escaped = re.sub(r'[\\"$`]', r"\\\g<0>", text)
+            lines.append(f'{name}="{escaped}"')
+    return "\n".join(lines) + "\n"
 
 
 def has_package(package, facts):
@@ -484,7 +589,12 @@ def describe_changes(plan):
         lines.append(f"Found a cluster of {listing(list(nodes))}.")
     if plan["needs_admin"]:
         lines.append("Create the user admin.")
-    return lines + [describe(host, "restart the node") for host in plan["turns"]]
+    lines += [describe(host, "restart the node") for host in plan["turns"]]
+    verbs = dict(start="update and start", remove="remove")
+    for host, action in plan["archivers"].items():
+        if action != "keep":
+            lines.append(f"{host}: {verbs[action]} the archiver.")
+    return lines
 
 
 def address(want, port):
@@ -546,9 +656,15 @@ class ActionModule(ActionBase):
                 "not use --limit or `serial`. It restarts one node at a time by itself."
             )
         hostvars = task_vars["hostvars"]
-        wanted = {host: hostvars[host]["_kvraft_wanted"] for host in hosts}
+        wanted = {
+            host: {**hostvars[host]["_kvraft_wanted"], **hostvars[host]["_kvraft_secrets"]}
+            for host in hosts
+        }
         if args["stage"] == "inventory":
             return check_inventory(wanted)
+        if args["stage"] == "archive_settings":
+            settings = {host: archive_settings(host, wanted) for host in archive_hosts(wanted)}
+            return dict(settings=settings)
         found = {host: hostvars[host]["_kvraft_found"] for host in hosts}
         may_found = args["may_found"] is True
         return make_plan(wanted, found, args["certs"], may_found, time.time())

@@ -39,3 +39,18 @@ kvraft_timeout_seconds: 300
 
 # The group of the inventory whose hosts form the cluster.
 kvraft_group: kvraft
+
+# The hosts that run an archiver, which makes a continuous backup.
+kvraft_archive_hosts: []
+
+# Where the archive is: s3://BUCKET/FOLDER, or a directory such as /var/lib/kvarchive.
+kvraft_archive_target: ""
+
+# The public key from `kvarchive keygen`, or several with commas between them.
+kvraft_archive_recipient: ""
+
+# How far back the archive reaches, such as 7d. If it is empty, nothing is pruned.
+kvraft_archive_keep: ""
+
+# Further variables of the archiver, such as AWS_SECRET_ACCESS_KEY. Secrets are never printed.
+kvraft_archive_environment: {}

@@ -71,7 +71,7 @@ def read_certs(directory, inventory_dir):
     try:
         cas = read(f"{directory}/ca.crt")
         issued = {}
-        for pattern in ("node-*.pem", "client-admin.pem"):
+        for pattern in ("node-*.pem", "client-admin.pem", "client-kvarchive.pem"):
             for path in glob.glob(f"{glob.escape(directory)}/{pattern}"):
                 issued[os.path.basename(path)[:-len(".pem")]] = describe_bundle(read(path), cas)
         authorities = [load_certificate(pem).subject for pem in blocks(cas, "CERTIFICATE")]

@@ -53,6 +53,9 @@ from ansible.module_utils.basic import AnsibleModule
 STATE_DIR = "/var/lib/kvnode"
 KVNODE = "/usr/bin/kvnode"
 KVCLI = "/usr/bin/kvcli"
+KVARCHIVE = "/usr/bin/kvarchive"
+ARCHIVE_SETTINGS = "/etc/kvnode/archive.env"
+ARCHIVE_CERTIFICATE = "/etc/kvnode/archive.pem"
 
 # This file exists from the first change of a node's files until its restart, so that the next run
 # finishes an interrupted one. A reboot restarts the node too, and empties /run.
@@ -71,6 +74,9 @@ SHORT_WAIT_SECONDS = 30
 
 # The exit code of kvcli for a request that the client has no role for.
 REFUSED = 5
+
+# The exit code of `kvarchive status` for an archive that is up to date, but has a gap.
+GAP = 7
 
 
 class Trouble(Exception):
@@ -148,7 +154,8 @@ class Node:
             identity=read_identity(self.data_dir),
             other_nodes=self._other_nodes(),
             settings=self._describe_settings(),
-            certificate=self._describe_certificate(),
+            certificate=self._describe_certificate(self.certificate),
+            archiver=self._describe_archiver(),
             members=self._describe_members() if is_serving else [],
         )
 
@@ -261,6 +268,93 @@ class Node:
                     "The cluster has no admin yet. Run the playbook again to finish it.",
                 )
         return dict(changed=True)
+
+    def try_archiver(self):
+        """Finds out whether the archiver's user lacks the role of an admin."""
+        code, _, error = self._kvcli("user", "list", certificate=ARCHIVE_CERTIFICATE)
+        if code not in (0, REFUSED):
+            raise Trouble(f"{self.name} cannot use the archiver's certificate: {error.strip()}")
+        return dict(is_refused=code == REFUSED)
+
+    def start_archiver(self):
+        """Restarts the archiver unless it runs with its present files, and waits until it works."""
+        environment = read_environment(ARCHIVE_SETTINGS)
+        # A server may quote the credentials in its error. Ansible hides these values in the result.
+        self.module.no_log_values.update(
+            value for name, value in environment.items() if re.search("KEY|TOKEN", name)
+        )
+        must_start = not self._is_archiver_current()
+        if must_start:
+            self._run("systemctl", "enable", "kvarchive")
+            self._run("systemctl", "restart", "kvarchive")
+
+        def trouble(why):
+            return Trouble(
+                f"The nodes are healthy, but the archiver on {self.name} does not work: {why}",
+                *self._journal("kvarchive"),
+                "Correct the variables kvraft_archive_*, and run the playbook again.",
+            )
+
+        def obstacle():
+            if self._property("ActiveState", "kvarchive") == "failed":
+                raise trouble("it has stopped")
+            return self._obstacle_to_archiving(environment)
+
+        why = wait_for(obstacle, self.params["timeout_seconds"])
+        if why is not None:
+            raise trouble(why)
+        return dict(changed=must_start)
+
+    def remove_archiver(self):
+        """Stops the archiver, and deletes its settings and certificate. The archive remains."""
+        # After a return to an old package there is no unit file, and so these may fail.
+        self._try("systemctl", "stop", "kvarchive")
+        self._try("systemctl", "disable", "kvarchive")
+        remove(ARCHIVE_CERTIFICATE)
+        remove(ARCHIVE_SETTINGS)
+        return dict(changed=True)
+
+    def _obstacle_to_archiving(self, environment):
+        """Returns why the archiver does not run or the archive is not up to date, or None."""
+        pid = self._pid("kvarchive")
+        if pid == 0:
+            return "it does not run"
+        command = [KVARCHIVE, "status", environment["KVARCHIVE_TARGET"]]
+        code, _, error = self.module.run_command(
+            command, environ_update=environment, expand_user_and_vars=False
+        )
+        if code not in (0, GAP):
+            return error.strip()
+        # The archive may be the work of another process, so this one must last as well.
+        time.sleep(max(0, self._archiver_start_time() + SETTLE_SECONDS - time.time()))
+        return None if self._pid("kvarchive") == pid else "it has restarted"
+
+    def _is_archiver_current(self):
+        """Returns whether the archiver is enabled, and has started since its files were written."""
+        pid = self._pid("kvarchive")
+        if pid == 0 or self._property("UnitFileState", "kvarchive") != "enabled":
+            return False
+        started = self._archiver_start_time()
+        return not self._is_newer_than_process(pid, KVARCHIVE) and all(
+            os.path.exists(path) and os.path.getctime(path) < started
+            for path in (ARCHIVE_SETTINGS, ARCHIVE_CERTIFICATE)
+        )
+
+    def _archiver_start_time(self):
+        microseconds = int(self._property("ExecMainStartTimestampMonotonic", "kvarchive"))
+        return time.time() - time.monotonic() + microseconds / 1e6
+
+    def _describe_archiver(self):
+        if not os.path.exists(ARCHIVE_SETTINGS):
+            return dict(heading=None, is_current=False)
+        first_line = read(ARCHIVE_SETTINGS).partition("\n")[0]
+        return dict(
+            # Any other line may have a secret.
+            heading=first_line if first_line.startswith("# Written by Ansible") else "",
+            checksum=checksum(ARCHIVE_SETTINGS),
+            certificate=self._describe_certificate(ARCHIVE_CERTIFICATE),
+            is_current=self._is_archiver_current(),
+        )
 
     def _switch(self, guard):
         """Checks the files NAME.toml.new and NAME.pem.new, and starts the node with them.
@@ -375,14 +469,15 @@ class Node:
 
     def _diagnosis(self):
         """Returns the lines that explain why the node is unwell, and what to do."""
-        _, journal, _ = self._try("journalctl", "--quiet", "--output=cat", "--lines=8",
-                                  "--unit", self.unit)
         return [
             *self._doctor(self.certificate),
-            f"The end of `journalctl -u {self.unit}`:",
-            *("  " + line for line in journal.splitlines()),
+            *self._journal(self.unit),
             "No further node was touched. Remove the cause, and run the playbook again.",
         ]
+
+    def _journal(self, unit):
+        _, text, _ = self._try("journalctl", "--quiet", "--output=cat", "--lines=8", "--unit", unit)
+        return [f"The end of `journalctl -u {unit}`:", *("  " + line for line in text.splitlines())]
 
     def _doctor(self, certificate):
         code, findings, error = self._kvcli("doctor", certificate=certificate)
@@ -462,15 +557,15 @@ class Node:
             addresses={name: settings[name] for name in ADDRESS_SETTINGS if name in settings},
         )
 
-    def _describe_certificate(self):
+    def _describe_certificate(self, path):
         # The file also has the private key, which must not get into the result.
         pattern = r"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----"
-        found = re.search(pattern, read(self.certificate))
+        found = re.search(pattern, read(path))
         if found is None:
             return None
-        stat = os.stat(self.certificate)
+        stat = os.stat(path)
         return dict(
-            checksum=checksum(self.certificate),
+            checksum=checksum(path),
             pem=found.group(),
             has_right_mode=stat.st_mode & 0o777 == 0o640 and stat.st_gid == service_group_id(),
         )
@@ -576,6 +671,12 @@ def read(path):
         return ""
 
 
+def read_environment(path):
+    """Returns the variables in a file of settings that the role has written for systemd."""
+    pairs = re.findall(r'(?m)^(\w+)="(.+)"$', read(path))
+    return {name: re.sub(r"\\(.)", r"\1", value) for name, value in pairs}
+
+
 def checksum(path):
     if not os.path.isfile(path):
         return None
@@ -614,7 +715,7 @@ def main():
     )
     # The programs must see neither the variables nor the settings of whoever has logged in.
     for variable in list(os.environ):
-        if variable.startswith(("KVCLI_", "KVNODE_")):
+        if variable.startswith(("KVCLI_", "KVNODE_", "KVARCHIVE_", "AWS_")):
             del os.environ[variable]
     os.environ["KVCLI_CONFIG"] = "/dev/null"
     os.environ["LC_ALL"] = "C"

@@ -63,6 +63,10 @@
       kvraft_node:
         step: verify
 
+    - name: Update the archivers
+      ansible.builtin.include_tasks: archive.yml
+      when: _kvraft_plan.archivers | length > 0
+
     - name: Show how to use the cluster
       ansible.builtin.debug:
         msg: "All nodes are healthy. To use them: export KVCLI_CONFIG={{ _kvraft_plan.certs_dir | quote }}/kvcli.toml"

@@ -21,6 +21,9 @@
       package: "{{ kvraft_package | kvraft_read_package(inventory_dir) }}"
       renew_days: "{{ kvraft_renew_days }}"
       timeout_seconds: "{{ kvraft_timeout_seconds }}"
+      archive_hosts: "{{ kvraft_archive_hosts }}"
+      archive_target: "{{ kvraft_archive_target }}"
+      archive_keep: "{{ kvraft_archive_keep }}"
       login:
         connection: "{{ ansible_connection | default('ssh') }}"
         host: "{{ ansible_host | default(inventory_hostname) }}"
@@ -29,6 +32,14 @@
         key: "{{ ansible_ssh_private_key_file | default(ansible_private_key_file | default(''), true) }}"
         options: "{{ ansible_ssh_common_args | default('', true) }}"
       variables: "{{ query('ansible.builtin.varnames', '^kvraft_') }}"
+
+# The recipient is no secret, unless somebody has given the private key by mistake.
+- name: Read the secrets of the archivers
+  ansible.builtin.set_fact:
+    _kvraft_secrets:
+      archive_environment: "{{ kvraft_archive_environment }}"
+      archive_recipient: "{{ kvraft_archive_recipient }}"
+  no_log: true
 
 - name: Check the inventory
   kvraft_plan:
