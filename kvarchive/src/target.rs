@@ -135,18 +135,21 @@ impl Target {
     }
 
     fn failure(&self, doing: &str, error: &object_store::Error) -> Failure {
-        let mut message = format!("cannot {doing} {}: {error}", self.shown);
-        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |e| e.source());
-        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-        if !message.contains(&cause) {
-            message += &format!(": {cause}");
-        }
+        let mut message = format!("cannot {doing} {}: {}", self.shown, with_cause(error));
         if self.directory.is_none() {
             message += ". Check AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and \
                         AWS_SECRET_ACCESS_KEY, and that the bucket exists";
         }
         Exit::Target.with_message(message.replace('\n', " "))
     }
+}
+
+/// Returns the message of an error together with its first cause, which `object_store` often omits.
+fn with_cause(error: &object_store::Error) -> String {
+    let message = error.to_string();
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |e| e.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    if message.contains(&cause) { message } else { format!("{message}: {cause}") }
 }
 
 fn open_directory(path: &str) -> Result<Arc<dyn ObjectStore>, String> {
@@ -179,7 +182,7 @@ fn open_bucket(place: &str) -> Result<Arc<dyn ObjectStore>, String> {
             _ => return Err(format!("AWS_ENDPOINT_URL is {endpoint}: expected https://HOST:PORT")),
         };
     }
-    let store = builder.build().map_err(|error| error.to_string())?;
+    let store = builder.build().map_err(|error| with_cause(&error))?;
     Ok(Arc::new(PrefixStore::new(store, folder)))
 }
 

@@ -69,14 +69,19 @@ back_up_and_restore() {
     prints 'n1?n2?n3' docker compose ps --services
 }
 
+open_bucket() {
+    docker compose exec --env AWS_ENDPOINT_URL=https://127.0.0.1:1 --env AWS_SKIP_SIGNATURE=true \
+        "$@" archive kvarchive status s3://bucket
+}
+
 start_archive() {
     follow 'Archive the log'
     soon docker compose exec archive kvarchive status /data/archive
     follow 'Archive the log' 2
     kvcli backup verify latest.backup
-    # Without the image's CAs, the archiver would fail before it tries to connect.
-    fails '*Connection refused*' docker compose exec --env AWS_ENDPOINT_URL=https://127.0.0.1:1 \
-        --env AWS_SKIP_SIGNATURE=true archive kvarchive status s3://bucket
+    # Without the image's CAs, the archiver fails before it tries to connect.
+    fails '*Connection refused*' open_bucket
+    fails '*No CA certificates*' open_bucket --env SSL_CERT_FILE=/dev/null
 }
 
 # The restore has deleted the volumes of the cluster, but must have left that of the archive.
