@@ -10,7 +10,7 @@ use itertools::Itertools as _;
 use crate::catalog::Catalog;
 use crate::catalog::timeline::Timeline;
 use crate::failure::{Exit, Failure};
-use crate::options::Source;
+use crate::options::{Moment, Source};
 use crate::replayer::Reader;
 use crate::target::Target;
 use crate::time::shown;
@@ -82,6 +82,13 @@ fn several_clusters<'a>(catalogs: impl Iterator<Item = &'a Catalog>) -> Failure 
         message += &format!("\n  --cluster {}  ({times}, {size})", catalog.cluster);
     }
     Exit::Usage.with_message(message)
+}
+
+/// Says how the time of an option was understood. It may have been local, but all output is in UTC.
+fn say_time(option: &str, moment: Option<Moment>) {
+    if let Some(Moment::WallMs(time_ms)) = moment {
+        crate::log(format_args!("{option} is {}", shown(time_ms)));
+    }
 }
 
 /// Warns of the objects that a successful replay could do without.

@@ -38,8 +38,7 @@ pub fn main() -> ExitCode {
     }
     let definition = Command::command();
     let flags = definition.get_subcommands().flat_map(clap::Command::get_arguments);
-    let mut known: Vec<_> = flags.filter_map(|flag| flag.get_env()?.to_str()).collect();
-    known.push("KVARCHIVE_TARGET"); // the systemd units pass it as the argument
+    let known: Vec<_> = flags.filter_map(|flag| flag.get_env()?.to_str()).collect();
     for warning in cli::unknown_variables("KVARCHIVE_", &known) {
         log(warning);
     }

@@ -46,7 +46,7 @@ pub(crate) enum Fault {
     Missing,
     #[error("is encrypted: name the file of the private key with --key-file")]
     NoKey,
-    #[error("is encrypted for another key than that of --key-file")]
+    #[error("is encrypted for another key than that of --key-file, which you can repeat")]
     WrongKey,
     #[error("is damaged")]
     Damaged,

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Parser};
 use jiff::ZonedDateTime;
 use raft::Index;
@@ -16,7 +15,8 @@ use crate::time;
 
 const EXAMPLES: &str = "Examples:
   kvarchive keygen archive.key
-  kvarchive run s3://bucket/prod --recipient age1... --keep 7d --endpoints db1,db2,db3 --tls admin.pem
+  kvarchive run s3://bucket/prod --recipient age1... --keep 7d \\
+      --endpoints db1,db2,db3 --tls admin.pem
   kvarchive status s3://bucket/prod
   kvarchive changes s3://bucket/prod --key-file archive.key --prefix app/ --since 14:00
   kvarchive extract s3://bucket/prod --key-file archive.key --at 14:29:59 before.backup
@@ -49,7 +49,7 @@ pub(crate) enum Command {
 #[command(group(ArgGroup::new("encryption").args(["recipient", "unencrypted"])))]
 pub(crate) struct RunArgs {
     /// A directory, or s3://BUCKET/FOLDER. Several archivers and clusters may share it
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(env = "KVARCHIVE_TARGET", value_parser = target)]
     pub(crate) target: String,
     /// Encrypt for this public key from `kvarchive keygen`. Any one of several can decrypt
     #[arg(long, env = "KVARCHIVE_RECIPIENT", value_name = "KEY,...", value_delimiter = ',')]
@@ -69,7 +69,7 @@ pub(crate) struct RunArgs {
     #[arg(long, env = "KVARCHIVE_BASE_INTERVAL", value_name = "TIME")]
     #[arg(value_parser = seconds_or_more)]
     pub(crate) base_interval: Option<Duration>,
-    /// Serve metrics for Prometheus at this address, such as 127.0.0.1:7617
+    /// Serve metrics for Prometheus at this address, such as 127.0.0.1:7417
     #[arg(long, env = "KVARCHIVE_LISTEN_METRICS", value_name = "IP:PORT")]
     pub(crate) listen_metrics: Option<SocketAddr>,
 
@@ -101,7 +101,7 @@ pub(crate) struct RunArgs {
 #[derive(Args, Debug)]
 pub(crate) struct Source {
     /// A directory, or s3://BUCKET/FOLDER
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(env = "KVARCHIVE_TARGET", value_parser = target)]
     pub(crate) target: String,
     /// The cluster, if the target has several: the beginning of its name in `kvarchive status`
     #[arg(long, value_name = "NAME")]
@@ -182,6 +182,15 @@ pub(crate) enum Moment {
     Latest,
     Position(Index),
     WallMs(u64),
+}
+
+/// Refuses a target that would be taken for a directory, but is probably a mistyped URL.
+fn target(text: &str) -> Result<String, &'static str> {
+    let first_name = text.split('/').next().unwrap_or_default();
+    if text.is_empty() || first_name.contains(':') && !text.starts_with("s3://") {
+        return Err("expected s3://BUCKET/FOLDER, or a directory");
+    }
+    Ok(text.to_owned())
 }
 
 fn moment(text: &str) -> Result<Moment, &'static str> {

@@ -37,7 +37,11 @@ pub(crate) struct Unusable {
 
 impl Unusable {
     pub(crate) fn explain(&self, cluster: Cluster) -> String {
-        format!("{} {}", self.object.path(cluster), self.fault)
+        let path = self.object.path(cluster);
+        match self.fault {
+            Fault::NoKey | Fault::WrongKey => format!("an object {} ({path})", self.fault),
+            _ => format!("{path} {}", self.fault),
+        }
     }
 }
 

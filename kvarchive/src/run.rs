@@ -15,7 +15,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use clerk::internal::{Driver, requests};
-use clerk::{ClerkError, RejectedReason};
+use clerk::{ClerkError, Reason, RefusedReason, RejectedReason, Tried};
 use follower::Follower;
 use parking_lot::Mutex;
 use raft::Index;
@@ -101,6 +101,10 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
         .max_by_key(|name| (name.last, name.fingerprint));
     state.lock().restorable_ms = Timeline::of(&catalog).end_ms().unwrap_or(0);
     drop(catalog);
+    if end.is_some_and(|end| end.key != encryption.tag) {
+        log("warning: the newest objects have another --recipient, or are encrypted differently. \
+             Unless you are changing the key, give all archivers the same one");
+    }
     log(format_args!(
         "saving cluster {cluster} to {}, after position {}",
         target.shown,
@@ -200,13 +204,20 @@ fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
                 .to_owned()
         }
         ClerkError::Denied { message } => format!("only an admin can read the log: {message}"),
-        ClerkError::Refused { .. } => format!(
-            "{error}. If the cluster was restored or founded again, start the archiver again: it \
+        ClerkError::Refused { endpoints, .. } if endpoints.iter().any(is_of_other_cluster) => {
+            format!(
+                "{error}. If the cluster was restored or founded again, start the archiver again: it \
              then writes to a new folder"
-        ),
+            )
+        }
+        ClerkError::Refused { .. } => error.to_string(),
         _ => return Ok(()),
     };
     Err(Exit::Refused.with_message(message))
+}
+
+fn is_of_other_cluster(tried: &Tried) -> bool {
+    matches!(tried.reason, Reason::Refused { reason: RefusedReason::WrongCluster, .. })
 }
 
 /// Waits until the queue is empty. It may hold the only copy of the last writes, so this gives up

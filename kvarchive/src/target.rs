@@ -29,7 +29,7 @@ pub(crate) struct Target {
     store: Arc<dyn ObjectStore>,
     /// The directory, or `None` for a bucket.
     directory: Option<PathBuf>,
-    /// The target as the user has named it.
+    /// The name of the target in messages.
     pub(crate) shown: String,
     /// It is never dropped, because that would wait for an upload that hangs.
     pub(crate) runtime: &'static Runtime,
@@ -39,15 +39,13 @@ impl Target {
     /// Opens `s3://BUCKET/FOLDER`, with the settings in the `AWS_` variables, or a directory that
     /// exists. A bucket is not contacted yet.
     pub(crate) fn open(text: &str) -> Result<Target, Failure> {
-        let store = match text.split_once("://") {
-            Some(("s3", place)) => open_bucket(place),
-            Some(_) => Err("expected a directory, or s3://BUCKET/FOLDER".to_owned()),
-            None if !FilePath::new(text).is_dir() => {
-                return Err(
-                    Exit::Target.with_message(format!("{text}: there is no such directory"))
-                );
+        let place = text.strip_prefix("s3://");
+        let store = match place {
+            Some(place) => open_bucket(place),
+            None if FilePath::new(text).is_dir() => open_directory(text),
+            None => {
+                return Err(Exit::Target.with_message(format!("{text}: there is no such directory")));
             }
-            None => open_directory(text),
         };
         let store = store.map_err(|why| Exit::Usage.with_message(format!("{text}: {why}")))?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -55,17 +53,19 @@ impl Target {
             .enable_all()
             .build()
             .map_err(|error| Exit::Local.with_message(format!("cannot start a thread: {error}")))?;
+        let directory = place.is_none().then(|| std::path::absolute(text).unwrap_or(text.into()));
+        let shown = directory.as_ref().map(|path| format!("the directory {}", path.display()));
         Ok(Target {
             store,
-            directory: (!text.contains("://")).then(|| text.into()),
-            shown: text.to_owned(),
+            directory,
+            shown: shown.unwrap_or(text.to_owned()),
             runtime: Box::leak(Box::new(runtime)),
         })
     }
 
     /// Opens a target like [`Target::open`], but creates a missing directory, for this user alone.
     pub(crate) fn create(text: &str) -> Result<Target, Failure> {
-        if !text.contains("://") {
+        if !text.starts_with("s3://") {
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(text);
             created.map_err(|error| {
                 Exit::Target.with_message(format!("cannot create {text}: {error}"))
@@ -135,12 +135,30 @@ impl Target {
     }
 
     fn failure(&self, doing: &str, error: &object_store::Error) -> Failure {
-        let mut message = format!("cannot {doing} {}: {}", self.shown, with_cause(error));
-        if self.directory.is_none() {
-            message += ". Check AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and \
-                        AWS_SECRET_ACCESS_KEY, and that the bucket exists";
+        let why = with_cause(error).replace('\n', " ");
+        let why = if self.directory.is_none() { explain_s3(&why) } else { why };
+        Exit::Target.with_message(format!("cannot {doing} {}: {why}", self.shown))
+    }
+}
+
+/// Shortens the long message of a failed request to a bucket, and says what to check.
+fn explain_s3(message: &str) -> String {
+    let code = message.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>"));
+    let credentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+    match code.map(|(code, _)| code) {
+        Some(code @ "NoSuchBucket") => format!("{code}: create the bucket first"),
+        Some(code @ ("InvalidAccessKeyId" | "SignatureDoesNotMatch")) => {
+            format!("{code}: {credentials}")
         }
-        Exit::Target.with_message(message.replace('\n', " "))
+        Some(code @ "AccessDenied") => format!("{code}: {credentials}, and that they allow this"),
+        Some(_) => message.to_owned(),
+        // Without credentials, those of a cloud machine's role are looked for at this address.
+        None if message.contains("//169.254.169.254/") => {
+            format!("there are no credentials, and this machine has no role: {credentials}")
+        }
+        None => {
+            format!("{message}. Check AWS_ENDPOINT_URL and AWS_REGION, and that the service is up")
+        }
     }
 }
 

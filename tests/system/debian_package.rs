@@ -161,9 +161,9 @@ fn the_documented_commands_undo_a_mistake_and_restore_a_cluster_from_its_archive
         machine.run(changes).contains("Turin")
     });
     machine.run("systemctl kill --signal=KILL kvarchive; systemctl stop 'kvnode@*'");
-    machine.run("mv /srv/archive.pub /srv/lost.pub");
     follow(&machine, "Lose every machine");
-    machine.run("cd /srv; cmp archive.pub lost.pub; mv latest.backup monday.backup");
+    machine.run("cd /srv; grep -o 'age1.*' archive.key | cmp archive.pub");
+    machine.run("cd /srv; mv latest.backup monday.backup");
     follow(&machine, "Restore the whole cluster");
     assert_eq!(machine.run(&format!("{KVCLI} get city")), "Turin");
     wait_until("the archiver saves the new cluster beside the old one", WAIT_MAX, || {

@@ -128,7 +128,7 @@ impl Timeline {
                 format!("the archive begins at {}", shown(first.first().time_ms))
             }
             (Some(last), None) => format!(
-                "the archive's times end at {}. Leave out --at to get its latest state",
+                "the archive's times end at {}. Check your time zone, or wait for the next upload",
                 shown(last.last_ms)
             ),
             (Some(before), Some(after)) => {

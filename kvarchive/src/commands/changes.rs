@@ -28,6 +28,8 @@ struct Bounds {
 
 pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
     let keys = PrivateKeys::read(&args.keys.key_file)?;
+    super::say_time("--since", args.since);
+    super::say_time("--until", args.until);
     let target = Target::open(&args.source.target)?;
     let catalogs = super::catalogs(&target, &args.source)?;
     let (catalog, bounds) = super::choose(&catalogs, |catalog| bounds(catalog, args))?;

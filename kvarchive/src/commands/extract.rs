@@ -1,6 +1,7 @@
 //! `kvarchive extract`: writes the state of one moment as an ordinary backup.
 
 use std::io::{self, IsTerminal as _, Write};
+use std::path::PathBuf;
 
 use backup::Summary;
 use cli::{NewFile, NewFileError, Progress};
@@ -18,6 +19,7 @@ use crate::time::{self, shown};
 pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     let keys = PrivateKeys::read(&args.keys.key_file)?;
     let mut output = Output::open(args)?;
+    super::say_time("--at", Some(args.at));
     let target = Target::open(&args.source.target)?;
     let catalogs = super::catalogs(&target, &args.source)?;
     // If the latest state of one cluster is lost, that of another is no substitute.
@@ -138,6 +140,16 @@ impl Output {
             return Err(Exit::Usage.with_message(
                 "a backup is binary, and standard output is a terminal: name a file, or use a pipe",
             ));
+        }
+        let is_output = |key: &PathBuf| {
+            key.canonicalize()
+                .is_ok_and(|key| args.file.canonicalize().is_ok_and(|file| file == key))
+        };
+        if args.keys.key_file.iter().any(is_output) {
+            return Err(Exit::Usage.with_message(format!(
+                "{} is the private key: choose another name for the backup",
+                name(args)
+            )));
         }
         let file = (!is_piped).then(|| NewFile::create(&args.file, args.force));
         let file = file.transpose().map_err(|error| file_failure(args, &error))?;

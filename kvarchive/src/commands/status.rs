@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
 use bytesize::ByteSize;
+use itertools::Itertools as _;
 use raft::Index;
 use serde::Serialize;
 
@@ -34,6 +35,8 @@ pub(super) struct Report {
     objects: usize,
     bytes: u64,
     encrypted: bool,
+    /// The number of different sets of recipients. Declining the encryption counts as one.
+    keys: usize,
     /// The time of the newest point that can be restored.
     #[serde(skip)]
     end_ms: Option<u64>,
@@ -71,6 +74,14 @@ pub(super) fn conclude(reports: &[Report], args: &StatusArgs) -> Result<(), Fail
             "the archive of cluster {} is damaged. Put the objects back from a copy, or delete \
              them: a running archiver then takes a new base if it needs one",
             damaged.cluster
+        )));
+    }
+    if let Some(earlier) = reports.iter().rev().skip(1).find(|report| report.restorable.is_empty())
+    {
+        return Err(Exit::No.with_message(format!(
+            "nothing of the earlier cluster {} can be restored. Put its bases back from a copy, or \
+             delete its folder",
+            earlier.cluster
         )));
     }
     reports.last().map_or(Ok(()), |current| current.verdict(time::millis(args.max_age)))
@@ -126,6 +137,7 @@ impl Report {
             objects: catalog.objects().count(),
             bytes: catalog.objects().map(|object| object.len).sum(),
             encrypted: catalog.objects().all(|object| object.name.key() != KeyTag::UNENCRYPTED),
+            keys: catalog.objects().map(|object| object.name.key()).unique_by(|key| key.0).count(),
             end_ms,
         }
     }
@@ -164,6 +176,9 @@ impl Report {
         }
         let encryption = if self.encrypted { "encrypted" } else { "not encrypted" };
         line("size", format!("{} in {} objects, {encryption}", ByteSize(self.bytes), self.objects));
+        if self.keys > 1 {
+            line("keys", format!("{} different ones; a restore may need each", self.keys));
+        }
         line("bases", self.bases.to_string());
         for damage in self.damage.iter().take(SHOWN_DAMAGE_MAX) {
             line("damage", damage.clone());
@@ -194,7 +209,11 @@ impl Report {
         match self.end_ms.zip(self.age_ms) {
             None => return no(format!("no time can be restored, only positions. {advice}")),
             Some((_, age_ms)) if age_ms_max < age_ms => {
-                return no(format!("the archive has ended {} ago. {advice}", shown_age(age_ms)));
+                return no(format!(
+                    "the archive has ended {} ago. {advice}. If this cluster no longer exists, \
+                     raise --max-age",
+                    shown_age(age_ms)
+                ));
             }
             Some((end_ms, _)) if time::now_ms() + age_ms_max.max(CLOCK_TOLERANCE_MS) < end_ms => {
                 return no("the archive ends in the future: check this machine's clock".to_owned());

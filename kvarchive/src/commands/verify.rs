@@ -44,7 +44,9 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<(), Failure> {
             .filter(|(cluster, it)| *cluster == catalog.cluster && it.fault != Fault::Missing);
         reports.push(report(&catalog, &own.map(|(_, it)| *it).collect::<Vec<_>>()));
     }
-    status::conclude(&reports, &args.status)
+    status::conclude(&reports, &args.status)?;
+    crate::log("verified: the log was replayed from every base, and all digests match");
+    Ok(())
 }
 
 /// Replays the archive of one cluster. It begins with the newest base, so that the replay from an
