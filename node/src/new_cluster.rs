@@ -62,7 +62,7 @@ impl Survivor {
         file: impl Read,
         progress: impl FnMut(u64),
     ) -> Result<(Survivor, backup::Summary), backup::Error> {
-        let (mut state, summary) = load_backup(file, progress)?;
+        let (mut state, summary) = load_backup(backup::Reader::new(file)?, progress)?;
         state.members = Members::default();
         Ok((Survivor { state, hard_state: HardState::default() }, summary))
     }

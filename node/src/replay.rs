@@ -1,7 +1,11 @@
 //! Rebuilds the state of a past moment, by applying log entries to a base.
 //!
 //! A *base* is a backup that includes the key history. An ordinary backup would not do, because the
-//! history decides the outcome of some writes, such as those of `kvcli revert`.
+//! history decides the outcome of some writes, such as those of `kvcli revert`. For the same reason
+//! a base is loaded with the replies of its sessions, or a retried write would run again.
+
+#[cfg(test)]
+mod tests;
 
 use std::io::{self, Read, Write};
 
@@ -32,7 +36,7 @@ impl Replay {
     /// Fails if the base cannot be read, is damaged or incomplete, or needs a newer program.
     pub fn from_base(base: impl Read, bounds: Bounds) -> Result<Replay, backup::Error> {
         // The members stay, because they decide whether an entry may raise the level.
-        let (state, summary) = load_backup(base, |_| {})?;
+        let (state, summary) = load_backup(backup::Reader::new(base)?.with_replies(), |_| {})?;
         let cluster_id = summary.cluster_id;
         Ok(Replay { state: state.bounded(bounds), cluster_id, has_changed_keys: false })
     }
@@ -120,11 +124,11 @@ impl Replay {
 
 /// Loads the state in a backup or base. `progress` gets the number of bytes that were read so far.
 pub(crate) fn load_backup(
-    file: impl Read,
+    reader: backup::Reader<impl Read>,
     progress: impl FnMut(u64),
 ) -> Result<(State, backup::Summary), backup::Error> {
     let mut loading = Loading::new(LEVEL_MAX);
-    let summary = backup::read(file, |record| loading.record(record).is_ok(), progress)?;
+    let summary = reader.read_all(|record| loading.record(record).is_ok(), progress)?;
     let last = EntryId { index: summary.position, ..EntryId::default() };
     let state = loading
         .finish(SnapshotMeta { last, time_ms: summary.cluster_time_ms })

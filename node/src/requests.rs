@@ -4,7 +4,7 @@
 
 mod access; // what each client may do
 pub mod audit; // audit records
-mod backups; // backups that are being read
+pub(crate) mod backups; // backups that are being read
 mod cached; // writes of keys that clients cache
 mod callers; // who each client is
 mod forwarding; // requests that a follower passes to the leader

@@ -18,7 +18,7 @@ use std::io::{self, Read};
 use data::{SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotMeta};
 use raft::{ClusterId, EntryId, Index, Term};
 use wire::LEVEL_MAX;
-use wire::snapshot::{Record, decode_backup_record};
+use wire::snapshot::{Record, decode_backup_record, decode_record};
 
 /// The bytes with which every backup begins: the magic and the format version.
 const BEGINNING: &[u8] = b"kvraftsn\x01\0\0\0";
@@ -192,6 +192,31 @@ impl<R: Read> Reader<R> {
         Ok(Reader { file, decoder, content, bytes, tail: Vec::new() })
     }
 
+    /// Makes the reader keep the replies of sessions, which it otherwise skips. Log entries can be
+    /// applied only to a state that has them, because they show which writes are retries.
+    pub fn with_replies(mut self) -> Reader<R> {
+        self.content.keeps_replies = true;
+        self
+    }
+
+    /// Reads and verifies the rest of the backup, like [`read`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Reader::read_some`].
+    pub fn read_all(
+        mut self,
+        mut accept: impl FnMut(Record<'_>) -> bool,
+        mut progress: impl FnMut(u64),
+    ) -> Result<Summary, Error> {
+        loop {
+            match self.read_some(&mut accept)? {
+                Some(summary) => return Ok(summary),
+                None => progress(self.decoder.len()),
+            }
+        }
+    }
+
     /// Passes the next records to `accept`, which may return false to refuse the file. Returns the
     /// summary at the end: only then is the backup known to be intact.
     ///
@@ -230,16 +255,10 @@ impl<R: Read> Reader<R> {
 /// Those of [`Reader::new`] and [`Reader::read_some`].
 pub fn read(
     file: impl Read,
-    mut accept: impl FnMut(Record<'_>) -> bool,
-    mut progress: impl FnMut(u64),
+    accept: impl FnMut(Record<'_>) -> bool,
+    progress: impl FnMut(u64),
 ) -> Result<Summary, Error> {
-    let mut reader = Reader::new(file)?;
-    loop {
-        match reader.read_some(&mut accept)? {
-            Some(summary) => return Ok(summary),
-            None => progress(reader.decoder.len()),
-        }
-    }
+    Reader::new(file)?.read_all(accept, progress)
 }
 
 /// Splits the content of a backup into records, and checks and counts them.
@@ -250,6 +269,8 @@ struct Content {
     /// The number of keys that the backup's first record announces, once it has been read.
     key_count: Option<u64>,
     last_key: Vec<u8>,
+    /// Whether the records of sessions are decoded with their replies.
+    keeps_replies: bool,
 }
 
 impl Content {
@@ -264,7 +285,13 @@ impl Content {
             leases: 0,
             bytes: 0,
         };
-        Content { summary, pending: Vec::new(), key_count: None, last_key: Vec::new() }
+        Content {
+            summary,
+            pending: Vec::new(),
+            key_count: None,
+            last_key: Vec::new(),
+            keeps_replies: false,
+        }
     }
 
     fn push(
@@ -272,7 +299,8 @@ impl Content {
         bytes: &[u8],
         mut accept: impl FnMut(Record<'_>) -> bool,
     ) -> Result<(), Error> {
-        let Content { summary, pending, key_count, last_key } = self;
+        let Content { summary, pending, key_count, last_key, keeps_replies } = self;
+        let decode = if *keeps_replies { decode_record } else { decode_backup_record };
         pending.extend_from_slice(bytes);
         let offset = summary.bytes;
         let mut rest = &pending[..];
@@ -288,9 +316,7 @@ impl Content {
             summary.cluster_time_ms = u64::from_le_bytes(*time_ms);
             rest = records;
         }
-        while let Some((record, len)) =
-            decode_backup_record(rest).map_err(|_| Error::NotABackup { offset })?
-        {
+        while let Some((record, len)) = decode(rest).map_err(|_| Error::NotABackup { offset })? {
             let is_expected = match &record {
                 Record::Head(head) if LEVEL_MAX < head.level.level => {
                     return Err(Error::Level {

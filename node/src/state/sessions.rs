@@ -587,7 +587,7 @@ mod tests {
 
 /// Counts the memory that a thread has allocated and not freed.
 #[cfg(test)]
-mod counting {
+pub(crate) mod counting {
     use std::alloc::{GlobalAlloc, Layout, System};
     use std::cell::Cell;
 
