@@ -445,9 +445,13 @@ pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
 /// asks several times as often. The cache of the store limits their size.
 pub(crate) const LOG_READER_ACTIVE_US: u64 = 1_000_000;
 
-/// Disk reads for archivers may take a node's time divided by this number while clients are active.
-/// That is more than for bookkeeping, because the entries must be read before they are compacted.
+/// Disk reads for archivers may take a node's time divided by this number. That is more than for
+/// bookkeeping, because the entries must be read before they are compacted.
 pub(crate) const LOG_READER_TIME_PARTS: u64 = 5;
+
+/// The bytes of the log that one disk read for an archiver fetches. That is several pages, because
+/// on a disk with a long latency only long reads gain on the log.
+pub(crate) const LOG_READER_READ_LEN: u64 = 1 << 20;
 
 /// The cap on the measured duration of a sync or read, when the pause before the next background
 /// disk operation is computed from it. Otherwise one stall of the disk would stop paced work for

@@ -26,8 +26,8 @@ pub(super) struct Refresh {
     while_idle: bool,
     /// Whether any node has named a leader since the client last asked for the member list.
     is_informed: bool,
-    /// Whether the client keeps a connection to the leader. Only clients that write, or whose reads
-    /// are slow, connect to the leader. The others stay spread over the nodes.
+    /// Whether the client keeps a connection to the leader. Only clients that write, that read the
+    /// log, or whose reads are slow, connect to the leader. The others stay spread over the nodes.
     pub(super) needs_leader: bool,
 }
 

@@ -3,7 +3,8 @@
 //! A node sends no heartbeat while it waits for a sync, so a turn makes at most one of these, at
 //! its end. Work that can wait is also *paced*: each of its syncs is followed by a pause nine times
 //! as long. Work that the log needs in order to go on is *urgent*, and takes one step in each turn.
-//! A turn without such a sync may make one read instead, for a follower or for the scrub.
+//! A turn without such a sync may make one read instead, for a follower or for the scrub,
+//! unless it has read for an archiver.
 
 #[cfg(test)]
 mod tests;
@@ -55,8 +56,9 @@ impl Replica {
         if has_synced {
             self.timing.synced(self.store.last_disk_sync_us(), self.clock.now_us);
         }
+        let has_read = std::mem::take(&mut self.log_readers.has_read);
         self.bookkeeping.wants_turn =
-            has_synced || self.read_for_peer(state)? || self.scrub_step()?;
+            has_synced || has_read || self.read_for_peer(state)? || self.scrub_step()?;
 
         self.maintain_repairs(state)?;
         self.measure_space(state)?;

@@ -1,13 +1,16 @@
 //! Reads the log for archivers, which follow it as clients.
 //!
-//! An archiver that keeps up is served from memory. One that is behind gets one short disk read for
-//! each request, and a pause after it while clients are active. The log is never kept on disk for
-//! an archiver, so a stalled one cannot fill the disk.
+//! An archiver that keeps up is served from memory. For those that are behind, a turn reads the
+//! disk once at most, and a pause follows. The pause is kept even if the node seems idle, because a
+//! follower does not see the clients that wait for it. The log is never kept on disk for an
+//! archiver, so a stalled one cannot fill the disk.
 
 use data::StoreError;
 use raft::Index;
 
-use crate::limits::{LOG_READER_ACTIVE_US, LOG_READER_TIME_PARTS, PACING_SYNC_US_MAX};
+use crate::limits::{
+    LOG_READER_ACTIVE_US, LOG_READER_READ_LEN, LOG_READER_TIME_PARTS, PACING_SYNC_US_MAX,
+};
 use crate::replica::Replica;
 
 /// What a node remembers of the archivers' requests. It does not tell the archivers apart.
@@ -20,6 +23,8 @@ pub(super) struct LogReaders {
     period_end_us: u64,
     /// The end of the pause after the last disk read.
     pause_until_us: u64,
+    /// Whether this turn has used its one background read for an archiver.
+    pub(super) has_read: bool,
 }
 
 impl LogReaders {
@@ -77,20 +82,20 @@ impl Replica {
             return Ok(false);
         }
         let now_us = self.clock.now_us;
-        let must_wait =
-            now_us < self.log_readers.pause_until_us && self.peer_reads.has_active_clients(now_us);
+        let must_wait = self.log_readers.has_read || now_us < self.log_readers.pause_until_us;
         if must_wait || self.store.in_memory().contains(first) {
             return Ok(true);
         }
-        match self.measure_read(|replica| replica.store.read_ahead(first, 0)) {
-            Ok(((), read)) => {
-                let pause_us = LOG_READER_TIME_PARTS * read.took_us.min(PACING_SYNC_US_MAX);
-                self.log_readers.pause_until_us = now_us + pause_us;
-                Ok(true)
+        let (is_intact, read) = self.measure_read(|replica| {
+            match replica.store.read_ahead(first, LOG_READER_READ_LEN) {
+                // The store has noted the damage for the repair, and other nodes have the entry.
+                Err(StoreError::Corrupt { .. }) => Ok(false),
+                read => read.map(|()| true),
             }
-            // The store has noted the damage for the repair, and other nodes have the entry.
-            Err(StoreError::Corrupt { .. }) => Ok(false),
-            Err(error) => Err(error),
-        }
+        })?;
+        let pause_us = LOG_READER_TIME_PARTS * read.took_us.min(PACING_SYNC_US_MAX);
+        self.log_readers.pause_until_us = now_us + pause_us;
+        self.log_readers.has_read = true;
+        Ok(is_intact)
     }
 }

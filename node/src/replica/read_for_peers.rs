@@ -38,11 +38,6 @@ impl PeerReads {
         self.link_idle_from_us = now_us + LINK_IDLE_US;
     }
 
-    /// Returns whether a client has made a request lately.
-    pub(super) fn has_active_clients(&self, now_us: u64) -> bool {
-        now_us < self.clients_until_us
-    }
-
     fn pause_after(&mut self, read: CallTotals, now_us: u64) {
         self.owed_bytes = self.owed_bytes.saturating_sub(read.bytes);
         let parts = if self.owed_bytes > 0 { HURRIED_TIME_PARTS } else { BOOKKEEPING_TIME_PARTS };

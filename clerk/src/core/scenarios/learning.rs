@@ -130,3 +130,16 @@ fn a_read_only_client_dials_the_leader_only_if_reads_at_a_follower_are_slow() {
         assert_eq!(script.dialled().contains(&"n3:1"), is_slow);
     }
 }
+
+#[test]
+fn a_reader_of_the_log_dials_the_leader_although_its_follower_is_fast() {
+    let mut script = Script::new(&["n1:1"]);
+    script.submit(crate::requests::log(None).into());
+    script.welcome("n1:1", Some(3));
+    let seen = script.take();
+    let page =
+        wire::LogPage { position: raft::Index(10), digest: 0, wall_ms: None, entries: vec![] };
+    script.reply(&seen, &wire::Reply::Log(page));
+    refresh(&mut script, 3, [1, 2, 3]);
+    assert!(script.dialled().contains(&"n3:1"));
+}
