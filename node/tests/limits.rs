@@ -630,3 +630,40 @@ fn a_stale_read_waits_for_at_most_one_entry_of_an_apply_backlog() {
     assert!(node.node.state().is_partial() && matches!(node.replies.sent[..], [(1000, _)]));
     assert_eq!(node.answered()[..3], [1000, 1010, 1]);
 }
+
+#[test]
+fn a_stalled_archiver_keeps_entries_in_memory_only_briefly_and_never_on_disk() {
+    const ENTRY_COUNT: u64 = 24;
+    let mut single = SingleNode::with(&FakeDisk::new(), |config| {
+        config.max_log_bytes = MaxLogBytes::Above(1 << 20);
+        config.bounds.history_bytes_max = 0;
+    });
+    let stalled_at = single.node.state().last_applied().index;
+    let read_log = |single: &mut SingleNode| {
+        single.ask(2, 0, Request::Read(Query::Log { after: Some(stalled_at) }));
+        single.drive();
+        single.replies.sent.pop().map(|(_, reply)| reply)
+    };
+    let in_memory_count = |single: &SingleNode| {
+        let store = single.node.store();
+        store.last_index().next().0 - store.in_memory().newest_from.0
+    };
+    assert!(matches!(read_log(&mut single), Some(Reply::Log(_))));
+    for number in 1_000..1_000 + ENTRY_COUNT {
+        single.write(number, &Op::put(b"k", &vec![1; LONG_VALUE_LEN]));
+        single.now_us += TICK_US;
+        single.node.tick(1, single.now_us);
+        single.drive();
+    }
+    let cached_count = (data::limits::CACHE_BYTES_DEFAULT / LONG_VALUE_LEN) as u64;
+    assert!((1..=cached_count).contains(&in_memory_count(&single)));
+    for number in 2_000..2_030 {
+        single.put(number, b"");
+        single.now_us += 10 * TICK_US;
+        single.node.tick(1, single.now_us);
+        single.drive();
+    }
+    assert_eq!(in_memory_count(&single), 0);
+    let reply = read_log(&mut single);
+    assert!(matches!(reply, Some(Reply::PositionGone { everywhere: false, .. })), "{reply:?}");
+}

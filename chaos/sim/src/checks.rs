@@ -2,6 +2,7 @@
 //! from outside and use none of their decisions. The cost of a check depends on the changes since
 //! the last one, not on the length of the logs.
 
+pub(crate) mod archive; // pages of the log, and replays of bases
 pub(crate) mod end; // checks at the end of a run
 pub(crate) mod leases; // leases, and which keys go with them
 pub(crate) mod ledger; // all applied writes
@@ -46,6 +47,8 @@ pub(crate) struct Checker {
     acknowledged: Index,
     /// Pending reads, each with the highest acknowledged log position at the time of the request.
     reads: BTreeMap<(NodeId, ClientId, u64), Index>,
+    /// Pending reads of the log, each with the position after which entries are wanted.
+    log_reads: BTreeMap<(NodeId, ClientId, u64), Option<Index>>,
     pub(crate) leader_changes: u64,
     pub(crate) reached: Reached,
     paths: Vec<&'static str>,
@@ -172,6 +175,7 @@ impl Checker {
             *seen = None;
         }
         self.reads.retain(|(node, ..), _| *node != id);
+        self.log_reads.retain(|(node, ..), _| *node != id);
     }
 
     /// Forgets the votes of a node whose disk was wiped. A leader that is elected with its new

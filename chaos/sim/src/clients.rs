@@ -1,5 +1,6 @@
 //! The simulated senders of requests: clerks, a hostile user and an operator.
 
+pub(crate) mod archiver; // clients that take bases and follow the log
 pub(crate) mod bank; // accounts, and transfers between them
 pub(crate) mod caches; // clients that cache keys
 pub(crate) mod clerks; // the actions and faults of clients

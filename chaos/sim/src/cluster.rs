@@ -285,6 +285,11 @@ impl Cluster {
         }
     }
 
+    /// Sets the longest delay between a clerk and a node, in a cluster from `in_cloud`.
+    pub fn set_client_delay_us(&mut self, us: u64) {
+        self.world.plan.workload.delay_us_max = us;
+    }
+
     /// Makes all further DNS lookups of this node's host name hang.
     pub fn lose_name(&mut self, node: usize) {
         self.world.hosts[node].is_nameless = true;

@@ -335,6 +335,11 @@ impl Plan {
                 if rng.u32(0..4) == 0 {
                     plan.avoids_leading.fill_with(|| rng.bool());
                 }
+                plan.workload.archiver_count = match stream(seed, "archivers").u32(..8) {
+                    0 => 1,
+                    1 => 2,
+                    _ => 0,
+                };
             }
         }
         if plan.kinds.contains(&FaultKind::Damage) {

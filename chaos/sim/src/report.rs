@@ -113,6 +113,7 @@ pub struct Report {
     /// The number of times that a node truncated its log while a write of that log was still being
     /// synced.
     pub overtaken_saves: u64,
+    pub archive: ArchiveCounts,
     /// How often nodes have taken each rare code path.
     pub reached: Reached,
     /// How often each effect of a fault has happened.
@@ -121,4 +122,23 @@ pub struct Report {
     pub core_us: u64,
     /// A digest of all events in order: equal for equal seeds.
     pub trace_digest: u64,
+}
+
+/// Counters of the archivers of a run, and of the replays of what they have read.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ArchiveCounts {
+    /// The number of bases to which entries were applied, with the right result.
+    pub replays: u64,
+    /// The number of replayed writes that ask the key history about a position before their base.
+    pub writes_on_history: u64,
+    /// The number of replayed entries that have raised the level.
+    pub level_changes: u64,
+    /// The number of replays that have stopped at the level of a later version.
+    pub refusals: u64,
+    /// The number of replayed changes of keys that were compared with the model.
+    pub changes: u64,
+    /// The number of times that no node had the next entry for an archiver.
+    pub gaps: u64,
+    /// The number of requests for further parts of a base.
+    pub later_parts: u64,
 }

@@ -7,8 +7,8 @@ use sim::{
 };
 use test_support::effort;
 use test_support::effort::share;
-use wire::LEVEL_MAX;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
+use wire::{LEVEL_MAX, LEVEL_MIN};
 
 /// The allocator that `chaos` uses too, because a simulated second makes thousands of allocations.
 #[global_allocator]
@@ -67,13 +67,14 @@ fn run_range(node_count: usize, seeds: u64) {
     );
     let run_seed = |seed| run(&Plan::draw(seed, node_count, Profile::Default));
     let reports: Vec<Report> = (first..first + seeds).map(run_seed).collect();
-    let counts: [(&str, Count); 38] = [
+    let counts: [(&str, Count); 39] = [
         ("acknowledged", |r| r.acknowledged),
         ("reads", |r| r.reads),
         ("scans", |r| r.scans),
         ("more_pages", |r| r.pages.saturating_sub(r.scans)),
         ("changes", |r| r.changes),
         ("followed", |r| r.followed),
+        ("replays", |r| r.archive.replays),
         ("positions_gone", |r| r.positions_gone),
         ("trimmed", |r| r.has_trimmed.into()),
         ("retries", |r| r.retries),
@@ -263,6 +264,66 @@ fn a_rarely_written_prefix_keeps_its_history_while_that_of_busy_keys_is_trimmed(
         run(&plan)
     };
     assert!((1..=4).map(|seed| report(seed).old_reads).sum::<u64>() > 10, "inconclusive");
+}
+
+/// Runs fresh seeds with archivers: at least `seed_count`, and more until each count is above 0.
+fn run_archived(seed_count: usize, draw: impl Fn(u64) -> Plan, counts: &[Count]) {
+    let first = first_seed();
+    println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
+    let mut reports = Vec::new();
+    let is_conclusive = (first..first + 200).any(|seed| {
+        let mut plan = draw(seed);
+        plan.workload.archiver_count = 2;
+        reports.push(run(&plan));
+        seed_count <= reports.len() && counts.iter().all(|count| sum(&reports, count) > 0)
+    });
+    let sums = Vec::from_iter(counts.iter().map(|count| sum(&reports, count)));
+    println!("{} seeds: {sums:?}", reports.len());
+    assert!(is_conclusive, "inconclusive: {sums:?}");
+}
+
+#[test]
+fn replays_from_random_bases_reach_the_clusters_states_under_random_faults() {
+    let draw = |seed| {
+        let profiles = [Profile::Default, Profile::Snapshots, Profile::Damage];
+        let mut plan = Plan::draw(seed, 3, profiles[usize::try_from(seed % 3).unwrap()]);
+        plan.workload.weights.past = 20;
+        plan
+    };
+    let counts: [Count; 4] = [
+        |r| r.archive.replays,
+        |r| r.archive.writes_on_history,
+        |r| r.archive.changes,
+        |r| r.archive.gaps,
+    ];
+    run_archived(share(40), draw, &counts);
+}
+
+/// The cluster begins with the last release, is upgraded to this version, and then to a later one.
+#[test]
+fn replays_follow_an_upgrade_and_stop_at_the_level_of_a_later_version() {
+    let install =
+        |level, every_us| Fault::Install { order: vec![1, 2, 0], level, every_us, down_us: 50_000 };
+    let draw = |seed| {
+        let faults = [
+            (30_000, install(LEVEL_MIN, 0)),
+            (2_500_000, install(LEVEL_MAX, 400_000)),
+            (6_000_000, install(LEVEL_MAX + 1, 400_000)),
+        ];
+        plan_with(seed, faults)
+    };
+    run_archived(share(5), draw, &[|r| r.archive.level_changes, |r| r.archive.refusals]);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn bases_of_many_parts_are_replayed_although_keys_change_between_the_parts() {
+    let draw = |seed| {
+        let mut plan = plan_with(seed, []);
+        plan.workload.padding_len = 50_000;
+        plan
+    };
+    run_archived(2, draw, &[|r| r.archive.later_parts, |r| r.archive.replays]);
 }
 
 /// Every client's cache must match the state after every entry of the log.

@@ -249,7 +249,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (role.clone(), prefix.clone()).prop_map(|(role, prefix)| Step::Grant(role, prefix)),
         1 => (role, prefix.clone()).prop_map(|(role, prefix)| Step::Revoke(role, prefix)),
         1 => (key.clone(), any::<bool>()).prop_map(|(key, leased)| Step::Put(key, leased)),
-        6 => (0_u8..25, key.clone(), key, prefix).prop_map(
+        6 => (0_u8..28, key.clone(), key, prefix).prop_map(
             |(what, one, other, prefix)| Step::Ask(what, one, other, prefix)
         ),
     ]
@@ -314,6 +314,10 @@ fn user_asks(world: &mut World, what: u8, key: &[u8], other: &[u8], prefix: &[u8
         ),
         18 => op(world, vec![(Role::Admin, Vec::new())], Op::User(UserOp::Add { name: "admin" })),
         19 => ask(world, vec![(Role::Admin, Vec::new())], Request::PinLevel { level: None }),
+        25..28 => {
+            let query = whole_state_queries()[usize::from(what - 25)].clone();
+            ask(world, vec![(Role::Admin, Vec::new())], Request::Read(query));
+        }
         // No prefix but the empty one has such a range.
         23 => ask(
             world,
@@ -340,6 +344,29 @@ fn user_asks(world: &mut World, what: u8, key: &[u8], other: &[u8], prefix: &[u8
         _ => {
             let lease = LeaseId(NonZeroU64::new(1 << 50).unwrap());
             op(world, vec![(Role::Admin, Vec::new())], Op::Lease(LeaseOp::Keep { lease }));
+        }
+    }
+}
+
+/// Returns the queries that reveal all keys and users.
+fn whole_state_queries() -> [Query; 3] {
+    [Query::Backup { part: 0 }, Query::Base, Query::Log { after: Some(Index(1)) }]
+}
+
+#[test]
+fn only_an_admin_of_all_keys_reads_a_backup_a_base_or_the_log() {
+    let mut world = World::new();
+    let grants: [(Role, &[u8]); 4] =
+        [(Role::Read, b""), (Role::Write, b""), (Role::Admin, b"a"), (Role::Admin, b"")];
+    for (role, prefix) in grants {
+        world.write(ADMIN, &Op::User(UserOp::Grant { name: "user", role, prefix }));
+        for query in whole_state_queries() {
+            let replies = world.ask(USER, Request::Read(query.clone()));
+            let is_right = match role == Role::Admin && prefix.is_empty() {
+                true => matches!(replies[..], [(.., Reply::Backup(_) | Reply::Log(_))]),
+                false => matches!(replies[..], [(.., Reply::Refused { denied: true, .. })]),
+            };
+            assert!(is_right, "{query:?} with {role:?} for {prefix:?}: {replies:?}");
         }
     }
 }

@@ -11,8 +11,8 @@ use raft::{Index, Term};
 
 use crate::checks::ledger::value_of;
 use crate::checks::outcomes::recording;
-use crate::clients::clerks;
 use crate::clients::contents::shorten;
+use crate::clients::{archiver, clerks};
 use crate::faults::effects::Effect;
 use crate::faults::recovery;
 use crate::machine::Host;
@@ -112,6 +112,7 @@ pub(crate) fn judge(world: &mut World) {
     compare_states(world);
     judge_outcomes(world);
     judge_recording(world);
+    archiver::end_archives(world);
 }
 
 /// Makes one more write, and a scan of all keys on every running node.

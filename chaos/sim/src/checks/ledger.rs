@@ -56,11 +56,12 @@ pub(crate) struct Ledger {
     pub(crate) refused_count: u64,
 }
 
-/// An encoded entry, and the digest of the state after it.
+/// An encoded entry, and the digest and level of the state after it.
 #[derive(Clone, PartialEq)]
 struct AppliedEntry {
     bytes: Vec<u8>,
     digest: u64,
+    level: u16,
 }
 
 impl Ledger {
@@ -94,7 +95,11 @@ impl Ledger {
             "entries must be applied in order",
             "{index} was applied before an earlier entry"
         );
-        self.entries.push(AppliedEntry { bytes: entry.to_vec(), digest });
+        self.entries.push(AppliedEntry {
+            bytes: entry.to_vec(),
+            digest,
+            level: state.level().level,
+        });
         let before = self.leases().cloned().unwrap_or_default();
         let mut leases = before.clone();
         let time_ms = state.time_ms();
@@ -156,6 +161,21 @@ impl Ledger {
         };
         self.is_history_cut = true;
         self.quiet_lost_until = self.quiet_lost_until.max(Index(until));
+    }
+
+    /// Returns an applied entry, with its header.
+    pub(crate) fn entry_at(&self, index: Index) -> &[u8] {
+        &self.entries[place(index)].bytes
+    }
+
+    /// Returns the digest of the state after an applied entry.
+    pub(crate) fn digest_at(&self, index: Index) -> u64 {
+        self.entries[place(index)].digest
+    }
+
+    /// Returns the level of the cluster after an applied entry.
+    pub(crate) fn level_at(&self, index: Index) -> u16 {
+        self.entries[place(index)].level
     }
 
     /// Returns the wall time of an entry, or 0 if there is none.
@@ -338,7 +358,7 @@ impl Ledger {
             EntryHeader { term, time_ms, wall_ms: 0, payload_len: 0, kind: EntryKind::NoOp };
         self.entries.resize(
             place(position.next()),
-            AppliedEntry { bytes: skipped.encode().to_vec(), digest: 0 },
+            AppliedEntry { bytes: skipped.encode().to_vec(), digest: 0, level: 0 },
         );
         for history in self.keys.values_mut() {
             if let Some((_, Some(last))) = history.last().cloned() {
@@ -550,7 +570,8 @@ fn at(history: &[(Index, Option<Value>)], position: Index) -> Option<&Value> {
     history[..next].last().and_then(|(_, value)| value.as_ref())
 }
 
-fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
+/// Returns the client's write in an entry, with its id.
+pub(crate) fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
     let header = EntryHeader::decode(entry).expect("what was applied is an entry");
     if header.kind != EntryKind::Command {
         return None;

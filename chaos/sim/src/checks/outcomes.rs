@@ -173,6 +173,8 @@ impl Judge<'_> {
                 "an impossible membership change must be refused",
                 "{call}"
             ),
+            // It was checked when the node sent it.
+            Reply::Log(_) => {}
             Reply::Status(_) | Reply::Users { .. } | Reply::Caller { .. } => {}
             other => panic!("{call} has finished with {other:?}, which is no result"),
         }

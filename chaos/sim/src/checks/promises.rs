@@ -6,7 +6,7 @@ use raft::{AppendOutcome, EntryId, HardState, Index, Message, NodeId, Term};
 use wire::client::{Reply, Request};
 use wire::{At, Query};
 
-use super::Checker;
+use super::{Checker, archive};
 use crate::machine::Host;
 use crate::machine::disk::WatchedDisk;
 use crate::report::failure::must;
@@ -147,8 +147,12 @@ impl Checker {
         let is_linearizable = match request {
             Request::Read(Query::Get { stale, .. }) => !stale,
             Request::Read(Query::Range { stale, read, .. }) => !stale && read.at == At::Now,
+            Request::Read(Query::Backup { part: 0 } | Query::Base | Query::Log { .. }) => true,
             _ => false,
         };
+        if let Request::Read(Query::Log { after }) = request {
+            self.log_reads.insert((id, client, request_id), *after);
+        }
         if is_linearizable {
             self.reads.entry((id, client, request_id)).or_insert(self.acknowledged);
         }
@@ -167,6 +171,8 @@ impl Checker {
         let position = match reply {
             Reply::Records { position, .. } => *position,
             Reply::Range(page) => page.position,
+            Reply::Backup(part) => part.position,
+            Reply::Log(page) => page.position,
             _ => return,
         };
         let rule = "a read must see what was acknowledged before it began";
@@ -187,6 +193,11 @@ pub(crate) fn check_reply(
     reply: &Reply,
 ) {
     let id = world.hosts[node].identity.node;
+    if let Some(after) = world.checker.log_reads.remove(&(id, client, request_id))
+        && let Some(process) = &world.hosts[node].process
+    {
+        archive::check_page(process, after, reply, &world.clerks.ledger);
+    }
     let Reply::Written(written) = reply else {
         return world.checker.check_read(id, client, request_id, reply);
     };

@@ -2,6 +2,7 @@
 //! log.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use clerk::internal::Request;
 use clerk::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord};
@@ -19,6 +20,16 @@ type Known = (Index, Option<KeyRecord>, Option<KeyRecord>);
 /// Checks that a page of a watch has every change up to its position, once and in log order.
 pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
     let Request::Read(Query::Events(read)) = &call.request else { panic!("events for {call}") };
+    check_page(call, read, page, ledger);
+}
+
+/// Checks the page that answers `read`. `call` names the reader in a failure.
+pub(crate) fn check_page(
+    call: &dyn Display,
+    read: &EventsRead,
+    page: &EventsPage,
+    ledger: &Ledger,
+) {
     let since = read.since.unwrap_or(page.oldest);
     let end = if page.cursor.is_some() { page.position.next() } else { page.position };
     let positions = page.events.iter().map(|event| event.position).chain([end]);

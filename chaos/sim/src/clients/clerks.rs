@@ -15,11 +15,12 @@ use wire::{WriteOutcome, Written};
 
 use crate::checks::ledger::{Ledger, SessionSeq};
 use crate::checks::outcomes;
+use crate::clients::archiver::Archiver;
 use crate::clients::caches::{Cache, OwnWrite};
 use crate::clients::connections::Connections;
 use crate::clients::watcher::Watcher;
 use crate::clients::workload::{RequestGenerator, range};
-use crate::clients::{caches, connections};
+use crate::clients::{archiver, caches, connections};
 use crate::faults::recovery;
 use crate::report::trace::{Seconds, record};
 use crate::report::words::ShowClerkRequest;
@@ -33,6 +34,7 @@ pub(crate) struct Clerks {
     pub(crate) running: BTreeMap<u64, Clerk>,
     /// The numbers of the clerks that run the random workload.
     pub(crate) workload_clerks: Vec<u64>,
+    pub(crate) archivers: Vec<Archiver>,
     /// Nodes that no clerk can reach.
     pub(crate) unreachable: BTreeSet<usize>,
     /// The replies to the requests that a script has sent without a clerk, by request id.
@@ -120,6 +122,7 @@ impl Clerks {
             connections: Connections::default(),
             running: BTreeMap::new(),
             workload_clerks: Vec::new(),
+            archivers: Vec::new(),
             unreachable: BTreeSet::new(),
             script_replies: BTreeMap::new(),
             last_clerk: 0,
@@ -208,6 +211,7 @@ pub(crate) fn start_workload(world: &mut World) {
     if world.plan.workload.clerk_count > 0 {
         world.after(0, Event::Clerks(Due::Submit));
     }
+    archiver::start(world);
     next_clerk_fault(world);
 }
 
@@ -428,14 +432,17 @@ pub(super) fn exact(timeout_us: u64) -> Timeout {
     Timeout::Exact(std::time::Duration::from_micros(timeout_us))
 }
 
-/// Passes the outcome of a request to the cache or watcher that sent it, or else records and checks
-/// it.
+/// Passes the outcome of a request to the archiver, cache or watcher that sent it, or else records
+/// and checks it.
 fn finished(
     world: &mut World,
     number: u64,
     call: RequestNumber,
     outcome: Result<Answer, ClerkError>,
 ) {
+    if let Some(place) = archiver::waiting_for(world, number, call) {
+        return archiver::finished(world, place, outcome);
+    }
     let (outcome, next) = match outcome {
         Ok(Answer { reply, next }) => (Ok(reply), next),
         Err(error) => (Err(error), None),
@@ -582,6 +589,7 @@ pub(crate) fn handle_due(world: &mut World, due: Due) {
             pass_event(world, clerk, |core, now_us| core.tick(now_us));
         }
         Due::Cache { clerk } => pump(world, clerk),
+        Due::Archive { place } => archiver::ask(world, place),
         Due::Submit => submit_random(world),
         Due::Resume { call, token } => resume(world, call, *token),
         Due::LastWrite => recovery::begin_last_write(world),
@@ -728,7 +736,7 @@ pub(crate) fn remove_clerks(world: &mut World) {
 }
 
 /// Removes a clerk. The outcomes of its pending calls stay unknown.
-fn remove_clerk(world: &mut World, number: u64, death: Death) {
+pub(super) fn remove_clerk(world: &mut World, number: u64, death: Death) {
     let Some(clerk) = world.clerks.running.remove(&number) else { return };
     for dialled in clerk.connections.into_values() {
         connections::leave_connection(world, dialled, death);

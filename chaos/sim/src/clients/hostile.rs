@@ -334,7 +334,14 @@ fn burst(world: &mut World, node: usize, rng: &mut Rng) {
                         },
                         Access::Forbidden,
                     ),
-                    10 => request(Request::Read(Query::Users), Access::Forbidden),
+                    10 => {
+                        let query = match token.0 % 3 {
+                            0 => Query::Users,
+                            1 => Query::Base,
+                            _ => Query::Log { after: Some(token) },
+                        };
+                        request(Request::Read(query), Access::Forbidden)
+                    }
                     _ => request(
                         [Request::Status, Request::Members, Request::Read(Query::WhoAmI)]
                             [rng.usize(..3)]

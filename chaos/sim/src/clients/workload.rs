@@ -25,6 +25,8 @@ pub struct Workload {
     pub watcher_count: usize,
     /// The number of clerks that cache keys.
     pub cache_count: usize,
+    /// The number of further clerks that take bases and follow the log.
+    pub archiver_count: usize,
     /// The lowest clock rate of a caching clerk, in thousandths of the fastest node's rate. Below
     /// 950 a cache may be out of date.
     pub slowest_cache_permille: u64,
@@ -177,6 +179,7 @@ impl Workload {
             clerk_count: rng.usize(1..=8),
             watcher_count: rng.usize(0..=2),
             cache_count: 0,
+            archiver_count: 0,
             slowest_cache_permille: 950,
             requests_per_s: rng.u64(19..=25),
             weights,
@@ -252,6 +255,7 @@ impl Workload {
             Workload { padding_len: 0, long_value_len_max: None, key_padding_len: 0, ..self };
         Workload {
             clerk_count,
+            archiver_count: 0,
             bounds,
             bursts: 0.0,
             stall: 0.0,

@@ -27,6 +27,11 @@ impl Cluster {
         ClerkId(clerks::add_clerk_of(&mut self.world, order))
     }
 
+    /// Adds a client that is given only these nodes, in this order.
+    pub fn clerk_of(&mut self, nodes: &[usize]) -> ClerkId {
+        ClerkId(clerks::add_clerk_of(&mut self.world, nodes.to_vec()))
+    }
+
     /// Cuts the client off from all nodes except these.
     pub fn reach_only(&mut self, clerk: ClerkId, nodes: &[usize]) {
         let others = (0..self.size()).filter(|node| !nodes.contains(node)).collect();

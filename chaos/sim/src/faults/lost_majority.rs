@@ -20,7 +20,7 @@ use crate::checks::ledger::Ledger;
 use crate::checks::{Checker, end};
 use crate::clients::clerks::Call;
 use crate::clients::operator::{PendingChange, Step};
-use crate::clients::{clerks, operator};
+use crate::clients::{archiver, clerks, operator};
 use crate::faults::effects::Effect;
 use crate::faults::recovery;
 use crate::machine::disk::WatchedDisk;
@@ -116,6 +116,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     let bounds = world.plan.workload.bounds;
     end::judge_outcomes(world);
     end::judge_recording(world);
+    archiver::end_archives(world);
 
     let mut disk = copy_of_disk(world, best);
     let ledger = &mut world.clerks.ledger;

@@ -148,6 +148,12 @@ impl fmt::Display for ShowReply<'_> {
             Reply::Events(page) => {
                 write!(f, "{} changes up to {}", page.events.len(), page.position)
             }
+            Reply::Log(page) => {
+                write!(f, "{} bytes of the log, at {}", page.entries.len(), page.position)
+            }
+            Reply::Backup(part) => {
+                write!(f, "{} bytes of the state at {}", part.records.len(), part.position)
+            }
             Reply::NotLeader { leader: Some(leader), .. } => write!(f, "not leader, {leader} is"),
             Reply::NotLeader { leader: None, .. } => f.write_str("not leader, no leader known"),
             Reply::Busy { reason } => write!(f, "busy: {reason:?}"),

@@ -157,6 +157,8 @@ pub(crate) enum Due {
     /// A clerk's cache may need to send a request, for example to renew its reservation of a key
     /// prefix.
     Cache { clerk: u64 },
+    /// The archiver at this place in `Clerks::archivers` sends its next request.
+    Archive { place: usize },
 }
 
 /// Events of a client's connection, which is identified by its number.

@@ -1,6 +1,7 @@
 //! Situations that once caused failures, in a simulated cluster. All its checks are made at every
 //! step.
 
+mod archivers; // what readers of the log cost the others
 mod caches; // keys that clients cache
 mod catch_up; // members that need a snapshot while clients write
 mod clocks; // reads by time while wall clocks are wrong
