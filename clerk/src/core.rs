@@ -149,6 +149,8 @@ pub struct Core {
     /// The hash that tells this client's cluster apart from others with the same id, once it is
     /// known.
     pub(crate) origin: Option<u64>,
+    /// The number of connections on which a server has greeted this client.
+    pub(crate) greeting_count: u64,
     servers: Servers,
     refresh: Refresh,
     sessions: Sessions,
@@ -177,6 +179,7 @@ impl Core {
             credentials: Credentials { token: config.token, source: None },
             cluster_id: config.cluster_id,
             origin: None,
+            greeting_count: 0,
             servers: Servers::new(config.endpoints),
             refresh: Refresh::default(),
             sessions: Sessions::new(config.session),

@@ -363,6 +363,12 @@ impl Driver {
         self.transport.core(0).origin
     }
 
+    /// Returns the number of connections on which a server has greeted this client. As long as it
+    /// stays the same, no answer comes from a process that was started meanwhile.
+    pub fn greeting_count(&self) -> u64 {
+        self.transport.core(0).greeting_count
+    }
+
     /// Blocks until a submitted request has finished, and returns its answer.
     ///
     /// # Errors

@@ -126,6 +126,7 @@ impl Core {
     /// Handles a server's greeting: marks the connection as ready, and wakes the requests that wait
     /// for it.
     fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
+        self.greeting_count += 1;
         self.measure_connection(id);
         // A node may greet at once, between two slow syncs.
         for latency in [&mut self.latency, &mut self.servers.get_mut(id).latency] {

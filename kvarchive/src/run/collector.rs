@@ -76,10 +76,11 @@ impl Collector {
         if self.must_confirm { self.last.prev() } else { self.last }
     }
 
-    /// Notes that the cluster was out of reach. Its disks may have been put back to an earlier
-    /// state meanwhile, which neither its id nor its origin would show.
-    pub(super) fn lost_contact(&mut self) {
-        self.must_confirm = self.fingerprint != 0;
+    /// Wants the entry at `last` again, because the nodes may have been restarted. Their disks may
+    /// have been put back to an earlier state, which neither the id nor the origin would show.
+    /// Returns whether that changes the next request.
+    pub(super) fn ask_for_confirmation(&mut self) -> bool {
+        self.fingerprint != 0 && !std::mem::replace(&mut self.must_confirm, true)
     }
 
     /// Goes on without comparing the entry at `last`, which no node has any more. Returns whether
@@ -257,16 +258,16 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_or_an_outage_the_last_entry_must_be_the_same_as_before() {
+    fn after_a_start_or_a_new_connection_the_last_entry_must_be_the_same_as_before() {
         let last = header(1, NOW_MS);
         let mut collector = Collector::after(Index(10), fingerprint(&last));
-        for _ in ["start", "outage"] {
+        for _ in ["start", "new connection"] {
             assert_eq!(collector.wanted_after(), Index(9));
             assert_eq!(add(&mut collector, 9, None, &[]), Err(BadPage::Diverged));
             assert_eq!(add(&mut collector, 20, None, &[header(2, NOW_MS)]), Err(BadPage::Diverged));
             add(&mut collector, 10, Some(NOW_MS), &[last]).unwrap();
             assert_eq!((collector.wanted_after(), collector.has_entries()), (Index(10), false));
-            collector.lost_contact();
+            assert!(collector.ask_for_confirmation());
         }
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct Follower<'a> {
     archiver: &'a Archiver,
     driver: Driver,
     queue: Sender<Sealed>,
+    /// The number of connections that the driver had made when the last page arrived.
+    greeting_count: u64,
     collector: Collector,
     interval: Duration,
     /// When the last object was closed, or `None` if the next is due at once.
@@ -58,6 +60,7 @@ impl<'a> Follower<'a> {
             archiver,
             driver,
             queue,
+            greeting_count: 0,
             collector,
             interval,
             closed: None,
@@ -112,8 +115,15 @@ impl<'a> Follower<'a> {
             Err(error) => return self.request_failed(&error),
         };
         self.cluster_trouble.ended();
+        let greeting_count = self.driver.greeting_count();
+        let has_reconnected =
+            std::mem::replace(&mut self.greeting_count, greeting_count) != greeting_count;
         if std::mem::take(&mut self.has_gap) {
             self.continue_after_gap(page.position);
+        } else if has_reconnected && self.collector.ask_for_confirmation() {
+            // This page does not show whether it continues the log that was read before.
+            self.archiver.state.lock().is_following = false;
+            return Ok(Duration::ZERO);
         }
         let trip = RoundTrip { sent_ms, received_ms: time::now_ms() };
         let agreed_ms = self.collector.add(&page, trip).map_err(|bad| match bad {
@@ -162,7 +172,6 @@ impl<'a> Follower<'a> {
             _ => {
                 fail_if_refused(error)?;
                 self.cluster_trouble.failed(format_args!("cannot read the log: {error}"));
-                self.collector.lost_contact();
                 Ok(POLL_INTERVAL)
             }
         }
