@@ -44,7 +44,9 @@ impl Target {
             Some(place) => open_bucket(place),
             None if FilePath::new(text).is_dir() => open_directory(text),
             None => {
-                return Err(Exit::Target.with_message(format!("{text}: there is no such directory")));
+                return Err(
+                    Exit::Target.with_message(format!("{text}: there is no such directory"))
+                );
             }
         };
         let store = store.map_err(|why| Exit::Usage.with_message(format!("{text}: {why}")))?;

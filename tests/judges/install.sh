@@ -62,6 +62,11 @@ install_conda() {
         kubernetes-server=1.34 kubernetes-client=1.34 traefik
 }
 
+# The rclone of Debian 12 has no S3 server.
+install_rclone() {
+    micromamba create --quiet --yes --prefix "$PWD/usr" --channel conda-forge 'rclone>=1.65'
+}
+
 install_python() {
     /usr/bin/python3 -m venv usr
     usr/bin/pip install --quiet 'etcd3gw==2.8.*' testtools oslotest

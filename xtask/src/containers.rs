@@ -24,6 +24,18 @@ pub(crate) fn install_compose() -> Result<()> {
     shell::run(Command::new("install").arg("-D").arg(plugin).arg(COMPOSE_PLUGIN))
 }
 
+/// Installs an rclone that can serve S3, unless the machine has one or lacks `micromamba`.
+pub(crate) fn install_rclone() -> Result<()> {
+    // `host::unmet_need` would remember that it is missing.
+    let help = shell::output("rclone", &["serve", "s3", "--help"]).unwrap_or_default();
+    if help.contains("--auth-key") || shell::missing_program("micromamba").is_some() {
+        return Ok(());
+    }
+    download(&["rclone"])?;
+    let rclone = tools().join("rclone/usr/bin/rclone");
+    shell::run(Command::new("install").arg("-D").arg(rclone).arg("/usr/local/bin/rclone"))
+}
+
 /// Installs what a part needs besides Docker. Kubernetes is left out if `micromamba` is missing.
 pub(crate) fn install(part: &str) -> Result<()> {
     install_compose()?;

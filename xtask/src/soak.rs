@@ -30,9 +30,9 @@ const JOBS: [&str; 12] = [
     "image",
     "mutants",
 ];
-/// The names of the load tests of the program `soak`, which puts real nodes under load on a real
-/// disk.
-const LOADS: [&str; 14] = [
+/// The names of the load tests, which put real nodes under load on a real disk. All but `archive`
+/// are in the program `soak`.
+const LOADS: [&str; 15] = [
     "small",
     "large",
     "dumps",
@@ -40,6 +40,7 @@ const LOADS: [&str; 14] = [
     "outage",
     "bursts",
     "kills",
+    "archive",
     "http",
     "floods",
     "one-node",
@@ -68,6 +69,9 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     }
     if install && parts.iter().any(|part| name_of(part) == "arm64") {
         ARM64.install_tools()?;
+    }
+    if install && parts.iter().any(|part| name_of(part) == "archive") {
+        containers::install_rclone()?;
     }
     let mut summary = String::new();
     let mut failed = Vec::new();
@@ -111,6 +115,7 @@ fn obstacle(part: &str) -> Option<String> {
         "ansible" | "deployed" => ansible_obstacle(),
         "ansible-upgrade" => ansible_obstacle().or_else(|| release::obstacle(&root())),
         "http" => host::unmet_need("nginx").map(|need| format!("needs {need}")),
+        "archive" => host::unmet_need("s3").map(|need| format!("needs {need}")),
         "openapi" if !schemathesis().exists() => {
             Some("needs Schemathesis, which --install gets".to_owned())
         }
@@ -151,6 +156,13 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
         "containers" => containers::run("docker.sh", &["all"]),
         "kubernetes" => containers::run("kubernetes.sh", &[]),
         "image" => containers::compile_image(),
+        "archive" => {
+            let seconds = part.split_once('=').map_or("1800", |(_, seconds)| seconds);
+            let mut test = cargo();
+            test.args("test --release --workspace --test=archive disaster::".split(' '));
+            test.args(["--", "--ignored", "--nocapture"]).env("KVRAFT_ARCHIVE_SECONDS", seconds);
+            shell::run(test.env("KVRAFT_SEED", seed.to_string()).env("TMPDIR", disk_dir()?))
+        }
         "labs" => labs::run(seed, &[]),
         "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
         "mutants" => mutants::run(seed, None, &[]),
@@ -201,12 +213,17 @@ fn name_of(part: &str) -> &str {
 fn build_soak(seed: u64) -> Result<Command> {
     shell::run(cargo().args("build --release --bins --example=soak".split(' ')))?;
     let programs = target_dir().join("release");
-    let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
-    std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;
     let mut soak = Command::new(programs.join("examples/soak"));
     soak.env("KVRAFT_BIN_DIR", programs).env("KVRAFT_SEED", seed.to_string());
-    soak.env(effort::FULL, "1").env("TMPDIR", temp);
+    soak.env(effort::FULL, "1").env("TMPDIR", disk_dir()?);
     Ok(soak)
+}
+
+/// Creates the directory for the files of a load test, which is on a real disk.
+fn disk_dir() -> Result<PathBuf> {
+    let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
+    std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;
+    Ok(temp)
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ pub(crate) fn run(
     if install {
         shell::install(host::missing_packages())?;
         crate::containers::install_compose()?;
+        crate::containers::install_rclone()?;
     }
     let name = format!("kvraft-run-{}", std::process::id());
     let temp = workspace::temp_dir(&name)?;

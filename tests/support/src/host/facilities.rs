@@ -8,7 +8,8 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 27] = [
+const PACKAGES: [(&str, &str); 28] = [
+    ("age", "age"),
     ("ansible-lint", "ansible-lint"),
     ("ansible-playbook", "ansible-core"),
     ("chromium", "chromium"),
@@ -64,6 +65,7 @@ pub fn unmet_need(facility: &str) -> Option<&'static str> {
 
 fn probe(facility: &str) -> Option<&'static str> {
     let (need, works) = match facility {
+        "age" => ("age and gzip", succeeds("age --version; gzip --version")),
         "ansible" => ("Ansible and ansible-lint from the distribution", succeeds(ANSIBLE)),
         "browser" => ("chromium", succeeds("chromium --version")),
         "containers" => (
@@ -102,6 +104,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
         "python" => ("python3", succeeds("/usr/bin/python3 -V")),
         "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
+        "s3" => ("rclone 1.65 or newer, which `--install` gets with micromamba", succeeds(S3)),
         "setuid" => ("root and util-linux", succeeds("setpriv --reuid=65534 --clear-groups true")),
         "ssh" => ("OpenSSH's client and server, sudo and veth devices", succeeds(SSH)),
         "static" => ("user namespaces and a static glibc 2.34 or newer", succeeds(STATIC)),
@@ -134,6 +137,9 @@ const ANSIBLE: &str = "test -x /usr/bin/ansible-playbook; command -v ansible-lin
 
 const SSH: &str = "command -v ssh; test -x /usr/sbin/sshd; command -v sudo
     unshare --net sh -ec 'ip link add type bridge; ip link add type veth'";
+
+/// A script that probes for an S3 server. An older rclone prints the help of `serve` instead.
+const S3: &str = "rclone serve s3 --help | grep -q -e --auth-key";
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 

@@ -1,0 +1,109 @@
+//! Who can read the log, and who can read the archive.
+
+use std::path::PathBuf;
+
+use tests::{Cluster, host};
+
+use crate::archive::{Archive, Archiver};
+use crate::facts::{Item, text};
+use crate::writer::Writer;
+
+#[test]
+fn over_tls_only_an_admin_of_all_keys_can_archive() {
+    let archive = Archive::unencrypted();
+    let mut cluster = Cluster::prepare(1);
+    let (host, _) = cluster.nodes[0].client_addr.split_once(':').unwrap();
+    let script = format!(
+        "kvnode certs init; kvnode certs node n1 {host}
+        for user in root reader app; do kvnode certs client $user; done"
+    );
+    archive.shell(&script).expect_code(0);
+    let tls =
+        |name: &str| format!("--tls={}", archive.path(&format!("certs/{name}.pem")).display());
+    cluster.nodes[0].run_args.push(tls("node-n1"));
+    cluster.kvcli_args.push(tls("client-root"));
+    cluster.start_all();
+    cluster.wait_healthy();
+    for command in [
+        "user add root",
+        "user grant root admin --all",
+        "user add reader",
+        "user grant reader write --all",
+        "user add app",
+        "user grant app admin app/",
+        "put secret 42",
+    ] {
+        cluster.kvcli(command.split(' ')).expect_code(0);
+    }
+
+    for user in ["client-reader", "client-app"] {
+        archive.start(&cluster, &tls(user)).expect_exit(5, "only an admin can read the log");
+    }
+    assert!(archive.all_objects().is_empty());
+    archive.catch_up(&cluster, &tls("client-root"));
+    assert_eq!(archive.extract("").unwrap().facts[&Item::Key("secret".to_owned())], "42");
+}
+
+#[test]
+fn an_archiver_does_not_start_without_a_choice_of_encryption_and_never_prints_a_private_key() {
+    let archive = Archive::encrypted();
+    Archiver::spawn(archive.command("run", "")).expect_exit(2, "--unencrypted");
+    let file = std::fs::read_to_string(archive.path("archive.key")).unwrap();
+    let private = file.lines().last().unwrap();
+    let ran = archive.without_key("run", &format!("--recipient {private}")).expect_code(2);
+    assert!(ran.stderr.contains("needs a public key") && !ran.stderr.contains(private), "{ran}");
+}
+
+#[test]
+fn an_encrypted_archive_opens_only_with_its_key_and_a_new_key_gets_a_new_base() {
+    let cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let mut archive = Archive::encrypted();
+    archive.catch_up(&cluster, "");
+    let first = writer.write();
+    assert_eq!(archive.catch_up(&cluster, "")["encrypted"], true);
+    let new_recipient = archive.keygen("new.key");
+
+    // From here on, only the arguments name keys.
+    archive.recipient = None;
+    for (key, words) in [("", "is encrypted: name"), ("--key-file new.key", "for another key")] {
+        archive.expect_refusal(key, 1, &[words]);
+        for verb in ["verify", "changes"] {
+            archive.read(verb, key).expect_code(1).expect_output(&[words]);
+        }
+    }
+    writer.expect_all(&archive.extract("--key-file archive.key").unwrap());
+
+    writer.write();
+    archive.recipient = Some(new_recipient);
+    let archiver = archive.start(&cluster, "");
+    archiver.wait_for_line("saved a base");
+    archive.wait_for_position(writer.write());
+    archiver.stop();
+    archive.recipient = None;
+    writer.expect_all(&archive.extract("--key-file new.key").unwrap());
+    archive.expect_refusal("--key-file archive.key", 1, &["for another key"]);
+    archive.expect_refusal(&format!("--key-file new.key --at {first}"), 1, &["for another key"]);
+    let both = "--key-file archive.key --key-file new.key";
+    writer.expect_first(1, &archive.extract(&format!("{both} --at {first}")).unwrap());
+    archive.read("verify", both).expect_code(0);
+}
+
+#[test]
+fn age_and_gunzip_open_every_object() {
+    if host::lacks("age", "age_and_gunzip_open_every_object") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let archive = Archive::encrypted();
+    archive.catch_up(&cluster, "");
+    Writer::new(&cluster).write();
+    archive.catch_up(&cluster, "");
+    let open = |object: &PathBuf| {
+        let script = format!("age -d -i archive.key {} | gunzip", object.display());
+        let stdout = archive.shell(&script).expect_code(0).stdout;
+        assert!(stdout.starts_with(b"kvarchive 1 "));
+        text(&stdout)
+    };
+    assert!(archive.all_objects().iter().map(open).collect::<String>().contains("value 0."));
+}

@@ -1,0 +1,156 @@
+//! Finding a moment, and extracting it.
+
+use serde_json::Value;
+use tests::machine::blocks_under;
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, host, programs, wait_until};
+
+use crate::archive::{Archive, Archiver, PAGE, now_ms, parse_time, shown, time_ms};
+use crate::facts::{Backup, text};
+use crate::writer::Writer;
+
+#[test]
+fn a_time_includes_exactly_the_writes_up_to_it_and_a_moment_outside_the_archive_is_refused() {
+    let cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    writer.write();
+    // All later writes are in one object, so only their own times tell them apart.
+    archive.catch_up(&cluster, "");
+    for _ in 0..3 {
+        cluster.kvcli(["status"]).expect_code(0);
+        writer.write();
+    }
+    let status = archive.catch_up(&cluster, "");
+
+    let changes = text(&archive.read("changes", "--prefix key2").expect_code(0).stdout);
+    let fields = Vec::from_iter(changes.trim_end().split('\t'));
+    assert_eq!(fields, [&writer.positions[2].to_string(), fields[1], "put", "key2", "value 2."]);
+    let at = |time_ms| format!("--at {}", shown(time_ms));
+    writer.expect_first(3, &archive.extract(&at(parse_time(fields[1]))).unwrap());
+    writer.expect_first(2, &archive.extract(&at(parse_time(fields[1]) - 1)).unwrap());
+
+    let first_ms = time_ms(&status["restorable"][0]["from"]).unwrap();
+    writer.expect_first(1, &archive.extract(&at(first_ms)).unwrap());
+    archive.expect_refusal(&at(first_ms - 1), 1, &["the archive begins at"]);
+    archive.expect_refusal(&at(now_ms() + 1), 1, &["the archive's times end at"]);
+    archive.expect_refusal("--at 1", 1, &["the archive begins at position"]);
+    archive.expect_refusal(&format!("--at {}", writer.write() + 100), 1, &["ends there"]);
+}
+
+#[test]
+fn the_commands_of_the_page_find_a_mistake_and_bring_the_key_back() {
+    let cluster = Cluster::start(1);
+    let mut archive = Archive::encrypted();
+    archive.variables.push(("KVCLI_ENDPOINTS", cluster.endpoints()));
+    archive.variables.push(("KVCLI_TIMEOUT", tests::cli::LONG_TIMEOUT.to_owned()));
+    let _archiver = archive.start(&cluster, "");
+    archive.wait_until_current();
+    cluster.kvcli(["put", "greeting", "hello"]).expect_code(0);
+    cluster.kvcli(["put", "other", "old"]).expect_code(0);
+
+    let blocks = blocks_under(PAGE, "Go back to before a mistake");
+    archive.shell(blocks[0]).expect_code(0);
+    assert_eq!(cluster.kvcli(["get", "greeting"]).stdout, b"oops");
+    cluster.kvcli(["put", "other", "new"]).expect_code(0);
+    archive.wait_until_current();
+    archive.shell(&blocks[1..].concat()).expect_code(0);
+    assert_eq!(cluster.kvcli(["get", "greeting"]).stdout, b"hello");
+    assert_eq!(cluster.kvcli(["get", "other"]).stdout, b"new");
+}
+
+#[test]
+fn extract_writes_to_a_pipe_and_replaces_a_file_only_with_force() {
+    let cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    writer.write();
+    archive.catch_up(&cluster, "");
+    let ran = archive.read("extract", "-").expect_code(0).expect_output(&["1 keys as of position"]);
+    writer.expect_all(&Backup::read(&ran.stdout));
+    archive.shell("kvarchive extract $target - | kvcli backup verify -").expect_code(0);
+
+    std::fs::write(archive.path("old"), "precious").unwrap();
+    archive.read("extract", "old").expect_code(2);
+    archive.read("extract", "old --force --at 1").expect_code(1);
+    assert_eq!(std::fs::read(archive.path("old")).unwrap(), b"precious");
+    archive.read("extract", "old --force").expect_code(0);
+    writer.expect_all(&Backup::read(&std::fs::read(archive.path("old")).unwrap()));
+}
+
+#[test]
+fn a_slow_extract_shows_its_progress_only_on_a_terminal() {
+    if host::lacks("terminal", "a_slow_extract_shows_its_progress_only_on_a_terminal") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    Writer::new(&cluster).fill(300_000);
+    let archive = Archive::unencrypted();
+    archive.catch_up(&cluster, "");
+    // The backup does not fit into the pipe, so its writing lasts as long as the reader pauses.
+    let slow = "kvarchive extract $target - | { head -c 1; sleep 0.5; cat; } > /dev/null";
+    let on_terminal = archive.shell(&format!("SHELL=/bin/sh script -qec '{slow}' /dev/null"));
+    on_terminal.expect_code(0).expect_stdout(&["writing the backup", "\r\x1b[Kstandard output: "]);
+    let elsewhere = archive.shell(slow).expect_code(0);
+    assert!(elsewhere.stderr.starts_with("standard output: "), "{elsewhere}");
+}
+
+#[test]
+fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_objects_need_a_position() {
+    if host::lacks("faketime", "an_archiver_whose_clock_is_wrong") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    archive.catch_up(&cluster, "");
+    let objects = archive.all_objects();
+
+    // `faketime` itself would stay between this test and the archiver, and keep signals from it.
+    let library = archive.shell("faketime -f +1 printenv LD_PRELOAD").expect_code(0).stdout;
+    let mut command =
+        archive.run_command(&cluster, "--interval 100ms --keep 1h --base-interval 1s");
+    command.env("LD_PRELOAD", text(&library).trim()).env("FAKETIME", "+2d");
+    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    let archiver = Archiver::spawn(command);
+    archiver.wait_for_line("this machine's clock shows");
+    let position = writer.write();
+    let written_ms = now_ms();
+    archive.wait_for_position(writer.write());
+    // Pruning precedes each base.
+    wait_until("it has taken three bases", WAIT_MAX, || archive.objects("base").len() > 3);
+    archiver.stop();
+    assert!(objects.iter().all(|object| object.exists()));
+
+    let status = archive.catch_up(&cluster, "");
+    assert_eq!(status["untimed"].as_array().unwrap().len(), 1, "{status:#}");
+    archive.expect_refusal(&format!("--at {}", shown(written_ms)), 1, &["clocks", "a position"]);
+    writer.expect_first(1, &archive.extract(&format!("--at {position}")).unwrap());
+    writer.expect_all(&archive.extract("").unwrap());
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_replay_stops_where_the_cluster_rises_to_a_level_that_it_does_not_know() {
+    let mut cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    let _archiver = archive.start(&cluster, "");
+    archive.wait_until_current();
+    let before = writer.write();
+
+    assert!(cluster.terminate(0).success());
+    cluster.nodes[0].kvnode = programs::kvnode_next();
+    cluster.start_node(0);
+    cluster.wait_healthy();
+    wait_until("the level rises", WAIT_MAX, || {
+        let ran = cluster.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
+        serde_json::from_slice::<Value>(&ran.stdout).unwrap()["level"] == wire::LEVEL_MAX + 1
+    });
+    // The archiver goes on, because it does not need to understand the entries.
+    archive.wait_for_position(writer.write());
+    let level = format!("level {}", wire::LEVEL_MAX + 1);
+    archive.expect_refusal("", 1, &[&level]);
+    archive.read("verify", "").expect_code(1).expect_output(&[&level]);
+    writer.expect_first(1, &archive.extract(&format!("--at {before}")).unwrap());
+}
