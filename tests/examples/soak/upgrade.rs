@@ -1,6 +1,7 @@
 //! A rolling upgrade from a release to this version, a rollback, and the upgrade again, as in
 //! docs/operate/upgrade.md. Clients of both versions work all the time, and must see no error.
 
+mod archive; // `kvarchive` before and after the upgrade
 pub(crate) mod arm64; // two architectures instead of two versions
 pub(crate) mod mixed; // two versions with a full key history
 mod version; // the programs of one version
@@ -26,6 +27,7 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     assert_ne!(old.number, new.number, "the versions must differ");
 
     let cluster = found(&old);
+    archive::expect_refusal(&cluster);
     let old_admin = Kvcli::new(&old, &cluster, "root");
     let new_admin = Kvcli::new(&new, &cluster, "root");
     let level = old_admin.number("cluster level", "level");
@@ -57,9 +59,14 @@ pub(crate) fn run(release_dir: &Path) -> bool {
         }
     }
 
-    new_admin.run("cluster pin-level none");
-    wait_until("the cluster has the level of this version", WAIT_MAX, || {
-        new_admin.number("cluster level", "level") == u64::from(wire::LEVEL_MAX)
+    // The log of these nodes is so short that the archiver could get a gap under load.
+    test.workload.while_paused(|| {
+        archive::replay_across(&test.cluster, &new_admin, || {
+            new_admin.run("cluster pin-level none");
+            wait_until("the cluster has the level of this version", WAIT_MAX, || {
+                new_admin.number("cluster level", "level") == u64::from(wire::LEVEL_MAX)
+            });
+        });
     });
     test.work_and_compare();
     test.workload.finish(&new_admin);
