@@ -77,9 +77,11 @@ fn an_encrypted_archive_opens_only_with_its_key_and_a_new_key_gets_a_new_base() 
     writer.write();
     archive.recipient = Some(new_recipient);
     let archiver = archive.start(&cluster, "");
+    archiver.wait_for_line("warning: the newest objects have another --recipient");
     archiver.wait_for_line("saved a base");
     archive.wait_for_position(writer.write());
     archiver.stop();
+    archive.without_key("status", "").expect_code(0).expect_stdout(&["2 different ones"]);
     archive.recipient = None;
     writer.expect_all(&archive.extract("--key-file new.key").unwrap());
     archive.expect_refusal("--key-file archive.key", 1, &["for another key"]);
@@ -87,6 +89,16 @@ fn an_encrypted_archive_opens_only_with_its_key_and_a_new_key_gets_a_new_base() 
     let both = "--key-file archive.key --key-file new.key";
     writer.expect_first(1, &archive.extract(&format!("{both} --at {first}")).unwrap());
     archive.read("verify", both).expect_code(0);
+}
+
+#[test]
+fn no_command_replaces_the_private_key() {
+    let archive = Archive::encrypted();
+    let key = std::fs::read(archive.path("archive.key")).unwrap();
+    let extracted = archive.read("extract", "./archive.key --force");
+    extracted.expect_code(2).expect_output(&["is the private key"]);
+    archive.shell("kvarchive keygen archive.key").expect_code(2).expect_output(&["exists already"]);
+    assert_eq!(std::fs::read(archive.path("archive.key")).unwrap(), key);
 }
 
 #[test]

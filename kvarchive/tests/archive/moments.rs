@@ -39,6 +39,15 @@ fn a_time_includes_exactly_the_writes_up_to_it_and_a_moment_outside_the_archive_
 }
 
 #[test]
+fn a_time_without_a_zone_is_local_and_is_repeated_in_utc() {
+    let mut archive = Archive::unencrypted();
+    archive.variables.push(("TZ", "CET-1".to_owned()));
+    archive.expect_refusal("--at 2026-01-31T14:30:00", 1, &["--at is 2026-01-31T13:30:00.000Z"]);
+    let changes = archive.read("changes", "--since 2026-01-31T14:30:00");
+    changes.expect_output(&["--since is 2026-01-31T13:30:00.000Z"]);
+}
+
+#[test]
 fn the_commands_of_the_page_find_a_mistake_and_bring_the_key_back() {
     let cluster = Cluster::start(1);
     let mut archive = Archive::encrypted();

@@ -49,6 +49,11 @@ fn check_successor(replace: impl Fn(&Cluster, &Archive)) {
     let end = shown(time_ms(&old["restorable"][0]["to"]).unwrap());
     writer.expect_all(&archive.extract(&format!("--at {end}")).unwrap());
     archive.read("verify", "").expect_code(0);
+
+    // A healthy successor does not hide that nothing is left of its predecessor.
+    let old_folder = PathBuf::from(&archive.target).join(old["cluster"].as_str().unwrap());
+    fs::remove_dir_all(old_folder.join("base")).unwrap();
+    archive.without_key("status", "").expect_code(1).expect_output(&["the earlier cluster"]);
 }
 
 #[test]

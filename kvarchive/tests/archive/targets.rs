@@ -16,6 +16,16 @@ use crate::writer::Writer;
 const MIB: f64 = (1 << 20) as f64;
 
 #[test]
+fn a_mistyped_url_is_not_taken_for_a_directory() {
+    let mut archive = Archive::unencrypted();
+    for url in ["s3:/backups/prod", "gs://backups/prod"] {
+        archive.target = url.to_owned();
+        let archiver = Archiver::spawn(archive.command("run", "--unencrypted"));
+        archiver.expect_exit(2, "expected s3://BUCKET/FOLDER");
+    }
+}
+
+#[test]
 fn a_bucket_is_written_pruned_and_read_but_only_with_the_right_credentials() {
     if host::lacks("s3", "a_bucket_is_written_pruned_and_read") {
         return;
@@ -34,6 +44,9 @@ fn a_bucket_is_written_pruned_and_read_but_only_with_the_right_credentials() {
     writer.write();
     archiver.stop();
     writer.expect_all(&archive.extract("").unwrap());
+
+    let missing = archive.shell("kvarchive status s3://missing/prod");
+    missing.expect_code(3).expect_output(&["create the bucket first"]);
 
     let secret = "not-the-secret";
     archive.variables.push(("AWS_SECRET_ACCESS_KEY", secret.to_owned()));
