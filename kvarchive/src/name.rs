@@ -261,7 +261,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_other_path_passes_for_an_object(path in "c/(log|base)/([0-9a-fTZ.]{0,20}-){5}.{8}\\.gz") {
+        fn no_other_path_passes_for_an_object(
+            path in "c/(log|base)/([0-9a-fTZ.]{0,20}-){5}.{8}\\.gz",
+        ) {
             prop_assert!(!matches!(Listed::parse(CLUSTER, &path, 1), Some(Listed::Intact(_))));
         }
     }

@@ -304,7 +304,10 @@ impl Replayer<'_, '_> {
 
     fn missing_entry(&self) -> Failure {
         let position = self.replay.position();
-        let has_next = |it: &&Unusable| matches!(it.object.name, Name::Log(log) if log.after <= position && position < log.last);
+        let has_next = |it: &&Unusable| match it.object.name {
+            Name::Log(log) => log.after <= position && position < log.last,
+            Name::Part(_) => false,
+        };
         let unusable = self.reader.unusable[self.unusable_before..].iter().find(has_next);
         let why = unusable.map_or("the next entry is missing".to_owned(), |unusable| {
             unusable.explain(self.reader.catalog.cluster)

@@ -206,8 +206,8 @@ fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
         ClerkError::Denied { message } => format!("only an admin can read the log: {message}"),
         ClerkError::Refused { endpoints, .. } if endpoints.iter().any(is_of_other_cluster) => {
             format!(
-                "{error}. If the cluster was restored or founded again, start the archiver again: it \
-             then writes to a new folder"
+                "{error}. If the cluster was restored or founded again, start the archiver again: \
+                 it then writes to a new folder"
             )
         }
         ClerkError::Refused { .. } => error.to_string(),

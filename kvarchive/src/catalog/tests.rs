@@ -157,13 +157,15 @@ proptest! {
         seed: u64,
     ) {
         let mut random = fastrand::Rng::with_seed(seed);
-        let Pruning { mut first, mut then } = Pruning::plan(&catalog(&objects), KEY, 1000 * cutoff_s);
+        let cutoff_ms = 1000 * cutoff_s;
+        let Pruning { mut first, mut then } = Pruning::plan(&catalog(&objects), KEY, cutoff_ms);
+        let end = |objects: &[Object]| stretches(objects).last().map(|it| it[1]);
         random.shuffle(&mut first);
         random.shuffle(&mut then);
         let mut rest = objects.clone();
         for deleted in [first, then].concat() {
             rest.retain(|object| *object != deleted);
-            prop_assert_eq!(stretches(&rest).last().map(|it| it[1]), stretches(&objects).last().map(|it| it[1]));
+            prop_assert_eq!(end(&rest), end(&objects));
             for time_s in cutoff_s + 1..140 {
                 let Ok([from, until]) = goal(&objects, time_s) else { continue };
                 prop_assert_eq!(goal(&rest, time_s), Ok([from, until]), "at {}", time_s);

@@ -152,8 +152,7 @@ impl Keeper {
                 ByteSize(parts.iter().map(|part| part.len).sum())
             )),
             // If the last part has arrived after all, another archiver may rely on this base.
-            Err(_) if matches!(parts.last(), Some(Object { name: Name::Part(part), .. }) if part.is_last) =>
-                {}
+            Err(_) if parts.iter().any(is_last_part) => {}
             Err(_) => _ = self.archiver.target.delete(self.archiver.cluster, parts),
         }
         taken
@@ -193,4 +192,8 @@ impl Keeper {
         upload(pending, true)?;
         Ok(base)
     }
+}
+
+fn is_last_part(object: &Object) -> bool {
+    matches!(object.name, Name::Part(part) if part.is_last)
 }

@@ -93,7 +93,7 @@ impl Archived {
         }
     }
 
-    /// Writes a value of `len` bytes every `every_ms`, and returns the latencies in ascending order.
+    /// Writes a value of `len` bytes every `every_ms`, and returns the sorted latencies.
     fn write_for_ms(&mut self, ms: u64, every_ms: u64, len: usize) -> Vec<u64> {
         let value = vec![1; len];
         let mut pending = Vec::new();

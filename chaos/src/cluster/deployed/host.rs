@@ -117,11 +117,16 @@ impl Host {
         if let Connection::None = self.connection {
             self.connection = match self.command.as_deref().map(Session::start) {
                 None => Connection::Failed(self.no_access()),
-                Some(Err(error)) if self.is_verified => Connection::Failed(self.lost(&error.to_string())),
-                Some(Err(error)) => Connection::Failed(self.named(&Exit::Io.with_message(format!(
-                    "cannot start its command on this machine: {error}. Check that TMPDIR can be \
-                     written, and that setsid is installed"
-                )))),
+                Some(Err(error)) if self.is_verified => {
+                    Connection::Failed(self.lost(&error.to_string()))
+                }
+                Some(Err(error)) => {
+                    let failure = Exit::Io.with_message(format!(
+                        "cannot start its command on this machine: {error}. Check that TMPDIR can \
+                         be written, and that setsid is installed"
+                    ));
+                    Connection::Failed(self.named(&failure))
+                }
                 Some(Ok(session)) => {
                     session.send(&self.greeting);
                     Connection::Opening(session)
