@@ -369,6 +369,11 @@ impl Driver {
         self.transport.core(0).greeting_count
     }
 
+    /// Returns the addresses that requests may try: the endpoints, and those of the members.
+    pub fn addresses(&self) -> Vec<String> {
+        self.transport.core(0).addresses()
+    }
+
     /// Blocks until a submitted request has finished, and returns its answer.
     ///
     /// # Errors

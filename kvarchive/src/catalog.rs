@@ -4,7 +4,7 @@
 mod coverage; // ranges of positions without a hole
 pub(crate) mod prune; // the objects that no kept time needs
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod timeline; // from times to positions
 
 use coverage::Coverage;
@@ -111,7 +111,12 @@ impl Catalog {
 
     /// Returns the last position to which the log leads from `base` without a hole.
     pub(crate) fn reach(&self, base: &Base) -> Index {
-        self.coverage.reach(base.id.position)
+        self.reach_from(base.id.position)
+    }
+
+    /// Returns the last position to which the log leads from `position` without a hole.
+    pub(crate) fn reach_from(&self, position: Index) -> Index {
+        self.coverage.reach(position)
     }
 
     /// Returns the bases that are at or before `from`, and from which the log leads to `until`. The

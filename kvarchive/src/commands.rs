@@ -41,10 +41,12 @@ fn catalogs(target: &Target, source: &Source) -> Result<Vec<Catalog>, Failure> {
     }
 }
 
-/// Returns the last time at which an archiver is known to have written to a cluster's folder.
+/// Returns the last time at which an archiver is known to have written to a cluster's folder. The
+/// time of a base is only a substitute, because no second clock has confirmed it.
 fn last_saved_ms(catalog: &Catalog) -> Option<u64> {
-    let bases = catalog.bases.iter().chain(&catalog.incomplete).map(|base| base.id.begun_ms);
-    bases.chain(catalog.log.iter().filter_map(|object| object.name.time_ms)).max()
+    let of_log = catalog.log.iter().rev().find_map(|object| object.name.time_ms);
+    let bases = catalog.bases.iter().chain(&catalog.incomplete);
+    of_log.or(bases.map(|base| base.id.begun_ms).max())
 }
 
 /// Returns the only cluster for which `plan` succeeds, with that plan. If several fit, the user
@@ -99,5 +101,18 @@ fn warn_of_unusable(reader: &Reader<'_>) {
             reader.unusable.len(),
             first.explain(reader.catalog.cluster),
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::tests::{base, catalog, log};
+
+    #[test]
+    fn a_base_from_a_wrong_clock_does_not_make_its_cluster_the_newest() {
+        let wrong = base(5, 9999);
+        assert_eq!(last_saved_ms(&catalog(&[wrong, log(5, 9, 20)])), Some(20_000));
+        assert_eq!(last_saved_ms(&catalog(&[wrong, log(5, 9, None)])), Some(9_999_000));
     }
 }

@@ -22,15 +22,34 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after a node has sent no entries, to spare its disk.
 pub(crate) const SPARED_DISK_PAUSE: Duration = Duration::from_millis(5);
 
-/// An idle cluster gets an empty object after this many times `--interval`, which by default is a
-/// minute. That tells it from a dead archiver.
-pub(crate) const IDLE_INTERVALS: u32 = 15;
+/// Returns how often an archiver with this `--interval` writes an empty object for an idle cluster,
+/// which tells that from a dead archiver. It checks just as often that its base still exists.
+pub(crate) fn idle_interval(interval: Duration) -> Duration {
+    (15 * interval).min(Duration::from_secs(60))
+}
 
 /// The default time between two bases.
 pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The number of entries after which a new base is taken. It bounds a replay to a few minutes.
 pub(crate) const BASE_ENTRIES_MAX: u64 = 10_000_000;
+
+/// The time between two pages of a base while a part waits for the target. A node may end a base
+/// that was not read for 10 s.
+pub(crate) const BASE_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
+
+/// The bytes of a base that may be read ahead in that way. They usually last for eight minutes.
+pub(crate) const BASE_BUFFER_LEN_MAX: usize = 32 << 20;
+
+/// The time after which a request to a bucket is given up if no bytes arrive. It is also the time
+/// that the first attempt at an upload gets.
+pub(crate) const BUCKET_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time that an upload gets at most. That is enough for any object at 100 kbit/s.
+pub(crate) const UPLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(16 * 60);
+
+/// The time for which an archiver may be behind the cluster before it says so.
+pub(crate) const LAG_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 /// The longest time between two listings of the target, for pruning and to notice lost objects.
 /// Listing a large bucket takes long and costs money.

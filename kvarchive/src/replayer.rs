@@ -93,11 +93,7 @@ impl<'a> Reader<'a> {
     /// Starts to apply the log to a base that was loaded. The replay can go as far as `until`.
     pub(crate) fn replay_from(&mut self, replay: Replay, until: Index) -> Replayer<'_, 'a> {
         let start = replay.position();
-        let in_range = self.catalog.log.iter().filter(|object| {
-            start <= object.name.last && (object.name.after < until || object.name.last == until)
-        });
-        let transfer =
-            self.transfer("replaying the log", in_range.map(|log| Object::from(*log)).collect());
+        let transfer = self.transfer_log(start, until);
         Replayer {
             unusable_before: self.unusable.len(),
             reader: self,
@@ -108,7 +104,16 @@ impl<'a> Reader<'a> {
             checksums: VecDeque::new(),
             wall_ms: None,
             digest_count: 0,
+            checked: start,
         }
+    }
+
+    /// Prepares the download of the log objects that lead from `start` to `until`.
+    fn transfer_log(&self, start: Index, until: Index) -> Transfer<'a> {
+        let in_range = self.catalog.log.iter().filter(|object| {
+            start <= object.name.last && (object.name.after < until || object.name.last == until)
+        });
+        self.transfer("replaying the log", in_range.map(|log| Object::from(*log)).collect())
     }
 
     fn transfer(&self, doing: &'static str, objects: Vec<Object>) -> Transfer<'a> {
@@ -193,6 +198,8 @@ pub(crate) struct Replayer<'r, 'a> {
     pub(crate) wall_ms: Option<u64>,
     /// The number of digests that were compared.
     pub(crate) digest_count: u64,
+    /// The position of the last digest that was compared, or else that of the base.
+    pub(crate) checked: Index,
 }
 
 impl Replayer<'_, '_> {
@@ -223,10 +230,16 @@ impl Replayer<'_, '_> {
         Ok(())
     }
 
-    /// Applies the rest of the current object, because only its end has a digest.
-    pub(crate) fn finish_object(&mut self) -> Result<(), Failure> {
-        while self.offset < self.current.payload.len() {
-            self.apply()?;
+    /// Applies entries until a digest has confirmed the present state, or until one is missing.
+    /// Only the end of an object has a digest, and only if its archiver had caught up.
+    pub(crate) fn advance_to_digest(&mut self) -> Result<(), Failure> {
+        let start = self.replay.position();
+        self.transfer = self.reader.transfer_log(start, self.reader.catalog.reach_from(start));
+        while self.checked < start && self.peek()?.is_some() {
+            // `peek` may have met an object that ends here, and compared its digest.
+            if self.checked < start {
+                self.apply()?;
+            }
         }
         Ok(())
     }
@@ -299,6 +312,7 @@ impl Replayer<'_, '_> {
         let is_at_end = self.offset == self.current.payload.len();
         let Some(digest) = self.current.digest.filter(|_| is_at_end) else { return Ok(()) };
         self.digest_count += 1;
+        self.checked = self.replay.position();
         compare_digest(&self.replay, digest)
     }
 

@@ -3,10 +3,12 @@
 //! The *follower* reads the log, and closes an object every few seconds. The *uploader* writes
 //! those to the target, in order. The *keeper* takes bases and prunes.
 
+mod base_reader; // reads a base from a node
 mod collector; // gathers pages of the log into objects, and judges their times
 mod follower; // reads the log
 mod keeper; // takes bases, and prunes
 mod metrics; // what Prometheus reads
+mod steady_clock; // the time by which old objects are pruned
 mod trouble; // logs a lasting failure
 mod uploader; // writes the log objects
 
@@ -19,6 +21,7 @@ use clerk::{ClerkError, Reason, RefusedReason, RejectedReason, Tried};
 use follower::Follower;
 use parking_lot::Mutex;
 use raft::Index;
+use steady_clock::SteadyClock;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use trouble::Trouble;
@@ -30,7 +33,7 @@ use crate::limits::{POLL_INTERVAL, RETRY_PAUSE, STOP_WAIT};
 use crate::log;
 use crate::name::Cluster;
 use crate::options::RunArgs;
-use crate::target::Target;
+use crate::target::{ROLLED_BACK_FILE, Target};
 
 /// Whether SIGTERM or SIGINT has arrived.
 static MUST_STOP: AtomicBool = AtomicBool::new(false);
@@ -40,6 +43,10 @@ struct Archiver {
     cluster: Cluster,
     target: Target,
     encryption: Encryption,
+    /// The value of `--keep`.
+    keep: Option<Duration>,
+    /// The addresses of the nodes, as the follower knows them. Those of `--endpoints` may be gone.
+    addresses: Mutex<Vec<String>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -53,8 +60,8 @@ struct State {
     /// The position that the log must lead to from some base: the last one that was uploaded, or
     /// else the one after which the follower has begun to read.
     needed_position: Index,
-    /// The last time on which the nodes and this machine have agreed.
-    agreed_ms: Option<u64>,
+    /// The clock for `--keep`, once the nodes and this machine have agreed on a time.
+    clock: Option<SteadyClock>,
     /// The time of the last uploaded object that has one.
     uploaded_ms: u64,
     /// Whether the keeper has found or taken a base since the last gap.
@@ -71,7 +78,7 @@ impl State {
     /// Notes that a base or a log object was saved, or that the base has been lost.
     fn update_restorable(&mut self) {
         if self.has_base {
-            self.restorable_ms = self.restorable_ms.max(self.uploaded_ms);
+            self.restorable_ms = self.uploaded_ms;
         }
     }
 }
@@ -86,20 +93,24 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let encryption = Encryption::new(&args.recipient)?;
     let options = client_options(args)?;
     let target = Target::create(&args.target)?;
-    let state = Arc::default();
+    let state: Arc<Mutex<State>> = Arc::default();
     if let Some(address) = args.listen_metrics {
         metrics::serve(address, target.runtime, Arc::clone(&state))?;
     }
     // A wrong target is reported at once, even if the cluster is down.
     target.clusters()?;
     let (cluster, position) = find_cluster(&args.endpoints, &options)?;
-    let catalog = target.catalog(cluster)?;
+    if target.is_marked_rolled_back(cluster)? {
+        return Err(rolled_back(cluster));
+    }
+    let catalog = target.recent_catalog(cluster, encryption.tag)?;
     let end = catalog
         .log
         .iter()
         .map(|object| object.name)
         .max_by_key(|name| (name.last, name.fingerprint));
-    state.lock().restorable_ms = Timeline::of(&catalog).end_ms().unwrap_or(0);
+    let end_ms = Timeline::of(&catalog).end_ms().unwrap_or(0);
+    *state.lock() = State { uploaded_ms: end_ms, restorable_ms: end_ms, ..State::default() };
     drop(catalog);
     if end.is_some_and(|end| end.key != encryption.tag) {
         log("warning: the newest objects have another --recipient, or are encrypted differently. \
@@ -114,7 +125,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     // Until here a signal may end the process at once, because nothing is unsaved.
     catch_signals(target.runtime)?;
     let options = options.with_cluster_id(cluster.id).with_origin(cluster.origin);
-    let archiver = Arc::new(Archiver { cluster, target, encryption, state });
+    let addresses = Mutex::new(args.endpoints.clone());
+    let keep = args.keep;
+    let archiver = Arc::new(Archiver { cluster, target, encryption, keep, addresses, state });
     let (queue, queued) = mpsc::channel();
     let driver = new_driver(&args.endpoints, &options)?;
     let follower = Follower::new(&archiver, driver, queue, end, position, args.interval);
@@ -214,6 +227,15 @@ fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
         _ => return Ok(()),
     };
     Err(Exit::Refused.with_message(message))
+}
+
+/// Returns the failure for a cluster that no longer continues the log in its folder.
+fn rolled_back(cluster: Cluster) -> Failure {
+    Exit::Refused.with_message(format!(
+        "the disks of all nodes were probably put back to an earlier state. The archive is \
+         unchanged, and has the newer data. To save this cluster too, choose another target. If the \
+         newer disks are in use again, delete {cluster}/{ROLLED_BACK_FILE} in the target"
+    ))
 }
 
 fn is_of_other_cluster(tried: &Tried) -> bool {

@@ -8,25 +8,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use itertools::Itertools as _;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
+use object_store::{ClientConfigKey, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
+use raft::Index;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use crate::catalog::Catalog;
 use crate::failure::{Exit, Failure};
-use crate::limits::{DOWNLOAD_BYTES_MAX, DOWNLOADS_MAX, OBJECT_LEN_MAX};
-use crate::name::{Cluster, Listed, Object};
+use crate::limits::{
+    BUCKET_TIMEOUT, DOWNLOAD_BYTES_MAX, DOWNLOADS_MAX, OBJECT_LEN_MAX, UPLOAD_TIMEOUT_MAX,
+};
+use crate::name::{BaseId, Cluster, KeyTag, Listed, Object};
 
 /// The age at which the temporary file of an upload to a directory counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
+/// The file in a cluster's folder which says that the cluster has lost entries of the archive.
+pub(crate) const ROLLED_BACK_FILE: &str = "rolled-back";
+
 /// An open directory or bucket.
 pub(crate) struct Target {
     store: Arc<dyn ObjectStore>,
+    /// The same for uploads, which hear nothing from a bucket until all their bytes are sent.
+    upload_store: Arc<dyn ObjectStore>,
     /// The directory, or `None` for a bucket.
     directory: Option<PathBuf>,
     /// The name of the target in messages.
@@ -40,16 +49,18 @@ impl Target {
     /// exists. A bucket is not contacted yet.
     pub(crate) fn open(text: &str) -> Result<Target, Failure> {
         let place = text.strip_prefix("s3://");
-        let store = match place {
-            Some(place) => open_bucket(place),
-            None if FilePath::new(text).is_dir() => open_directory(text),
-            None => {
-                return Err(
-                    Exit::Target.with_message(format!("{text}: there is no such directory"))
-                );
-            }
+        if place.is_none() && !FilePath::new(text).is_dir() {
+            return Err(Exit::Target.with_message(format!("{text}: there is no such directory")));
+        }
+        let open = |silence_max| {
+            let opened = match place {
+                Some(place) => open_bucket(place, silence_max),
+                None => open_directory(text),
+            };
+            opened.map_err(|why| Exit::Usage.with_message(format!("{text}: {why}")))
         };
-        let store = store.map_err(|why| Exit::Usage.with_message(format!("{text}: {why}")))?;
+        let store = open(BUCKET_TIMEOUT)?;
+        let upload_store = open(UPLOAD_TIMEOUT_MAX)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -59,6 +70,7 @@ impl Target {
         let shown = directory.as_ref().map(|path| format!("the directory {}", path.display()));
         Ok(Target {
             store,
+            upload_store,
             directory,
             shown: shown.unwrap_or(text.to_owned()),
             runtime: Box::leak(Box::new(runtime)),
@@ -85,14 +97,46 @@ impl Target {
 
     /// Lists the folder of a cluster.
     pub(crate) fn catalog(&self, cluster: Cluster) -> Result<Catalog, Failure> {
-        let found = self.store.list(Some(&cluster.to_string().into())).try_filter_map(|meta| {
+        let bases = self.list(cluster, "base", Index(0))?;
+        let log = self.list(cluster, "log", Index(0))?;
+        Ok(Catalog::new(cluster, bases.into_iter().chain(log)))
+    }
+
+    /// Lists the bases of a cluster, but only as much of the log as the newest base of `key` needs.
+    /// The object with that base's position begins earlier, so this lists from the base before it.
+    pub(crate) fn recent_catalog(&self, cluster: Cluster, key: KeyTag) -> Result<Catalog, Failure> {
+        let bases = self.list(cluster, "base", Index(0))?;
+        let own = Catalog::new(cluster, bases.clone()).of_key(key);
+        let positions = own.bases.iter().rev().map(|base| base.id.position);
+        let Some(first) = positions.dedup().nth(1) else { return self.catalog(cluster) };
+        let log = self.list(cluster, "log", first)?;
+        if log.is_empty() {
+            return self.catalog(cluster);
+        }
+        Ok(Catalog::new(cluster, bases.into_iter().chain(log)))
+    }
+
+    /// Returns whether a base still has all its parts.
+    pub(crate) fn has_base(&self, cluster: Cluster, id: BaseId) -> Result<bool, Failure> {
+        let catalog = Catalog::new(cluster, self.list(cluster, "base", id.position)?);
+        Ok(catalog.bases.iter().any(|base| base.id == id))
+    }
+
+    /// Lists the objects in `folder` whose names begin with `first` or a later position.
+    fn list(&self, cluster: Cluster, folder: &str, first: Index) -> Result<Vec<Listed>, Failure> {
+        let prefix = format!("{cluster}/{folder}");
+        let offset = format!("{prefix}/{:016}", first.0);
+        let found = self.store.list_with_offset(Some(&prefix.into()), &offset.into());
+        let listed = found.try_filter_map(|meta| {
             std::future::ready(Ok(Listed::parse(cluster, meta.location.as_ref(), meta.size)))
         });
-        let listed: Result<Vec<Listed>, _> = self.runtime.block_on(found.try_collect());
-        Ok(Catalog::new(cluster, listed.map_err(|error| self.failure("list", &error))?))
+        self.runtime.block_on(listed.try_collect()).map_err(|error| self.failure("list", &error))
     }
 
     /// Stores an object durably. It appears whole or not at all.
+    ///
+    /// An upload to a bucket that takes too long is repeated with twice the time, because a dead
+    /// connection looks the same as a slow link.
     pub(crate) fn put(
         &self,
         cluster: Cluster,
@@ -100,8 +144,38 @@ impl Target {
         bytes: &PutPayload,
     ) -> Result<(), Failure> {
         let path = object.path(cluster).into();
-        let stored = self.runtime.block_on(self.store.put(&path, bytes.clone()));
+        let mut timeout = if self.directory.is_some() { Duration::MAX } else { BUCKET_TIMEOUT };
+        loop {
+            let upload = self.upload_store.put(&path, bytes.clone());
+            match self.runtime.block_on(async { tokio::time::timeout(timeout, upload).await }) {
+                Ok(stored) => {
+                    return stored.map(drop).map_err(|error| self.failure("write to", &error));
+                }
+                Err(_) => crate::log(format_args!(
+                    "{} has not taken {} bytes within {} s: trying again",
+                    self.shown,
+                    object.len,
+                    timeout.as_secs()
+                )),
+            }
+            timeout = (2 * timeout).min(UPLOAD_TIMEOUT_MAX);
+        }
+    }
+
+    /// Creates the file [`ROLLED_BACK_FILE`].
+    pub(crate) fn mark_rolled_back(&self, cluster: Cluster) -> Result<(), Failure> {
+        let path = format!("{cluster}/{ROLLED_BACK_FILE}").into();
+        let text = "No archiver writes to this folder while this file exists.\n";
+        let stored = self.runtime.block_on(self.store.put(&path, text.into()));
         stored.map(drop).map_err(|error| self.failure("write to", &error))
+    }
+
+    /// Returns whether the file [`ROLLED_BACK_FILE`] exists. An archiver may list, but not read.
+    pub(crate) fn is_marked_rolled_back(&self, cluster: Cluster) -> Result<bool, Failure> {
+        let folder = cluster.to_string().into();
+        let listed = self.runtime.block_on(self.store.list_with_delimiter(Some(&folder)));
+        let files = listed.map_err(|error| self.failure("list", &error))?.objects;
+        Ok(files.iter().any(|file| file.location.filename() == Some(ROLLED_BACK_FILE)))
     }
 
     /// Deletes objects, in any order. Another archiver may have deleted them already.
@@ -177,7 +251,8 @@ fn open_directory(path: &str) -> Result<Arc<dyn ObjectStore>, String> {
     Ok(Arc::new(store.with_fsync(true)))
 }
 
-fn open_bucket(place: &str) -> Result<Arc<dyn ObjectStore>, String> {
+/// Opens `BUCKET/FOLDER`. A request fails if the bucket sends nothing for `silence_max`.
+fn open_bucket(place: &str, silence_max: Duration) -> Result<Arc<dyn ObjectStore>, String> {
     let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
     if bucket.is_empty()
         || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
@@ -193,6 +268,14 @@ fn open_bucket(place: &str) -> Result<Arc<dyn ObjectStore>, String> {
     let retry_timeout = Duration::from_secs(10);
     let retry = RetryConfig { max_retries: 5, retry_timeout, ..RetryConfig::default() };
     let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
+    // By default a whole request may take 30 s, in which a slow link carries no large object.
+    for (key, time) in [
+        (ClientConfigKey::Timeout, Duration::from_secs(24 * 3600)),
+        (ClientConfigKey::ReadTimeout, silence_max),
+    ] {
+        builder =
+            builder.with_config(AmazonS3ConfigKey::Client(key), format!("{}s", time.as_secs()));
+    }
     let endpoints = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
     if let Some(endpoint) = endpoints.iter().find_map(|key| builder.get_config_value(key)) {
         let url = reqwest::Url::parse(&endpoint).ok();
@@ -265,5 +348,29 @@ impl Drop for Downloads<'_> {
         for download in &self.running {
             download.task.abort();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::tests::{CLUSTER, KEY, base, log};
+
+    #[test]
+    fn a_recent_catalog_has_the_log_of_the_newest_base_but_not_all_before_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let Ok(target) = Target::open(dir.path().to_str().unwrap()) else { panic!("no target") };
+        let recent_log = |new_objects: &[Object]| {
+            for object in new_objects {
+                assert!(target.put(CLUSTER, *object, &"x".into()).is_ok());
+            }
+            let Ok(catalog) = target.recent_catalog(CLUSTER, KEY) else { panic!("no listing") };
+            Vec::from_iter(catalog.log.iter().map(|object| object.name.after.0))
+        };
+        assert_eq!(recent_log(&[base(5, 5), log(0, 10, 10), log(10, 20, 20)]), [0, 10]);
+        assert_eq!(recent_log(&[base(15, 15)]), [10]);
+        // The end of the log is needed even if it lies before both of the newest bases.
+        assert_eq!(recent_log(&[base(25, 25)]), [0, 10]);
+        assert_eq!(recent_log(&[log(20, 30, 30)]), [20]);
     }
 }

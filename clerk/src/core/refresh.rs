@@ -37,6 +37,11 @@ impl Core {
         self.refresh.while_idle = true;
     }
 
+    /// Returns the addresses that requests may try.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.servers.candidates().map(|id| self.servers.get(id).address.clone()).collect()
+    }
+
     pub(super) fn refresh_due_us(&self) -> Option<u64> {
         self.refresh.due_us.filter(|_| self.refresh.while_idle || !self.requests.is_empty())
     }

@@ -17,11 +17,13 @@ impl Pruning {
     ///
     /// The holder of one key cannot use the objects of another. So only those of `key` count as
     /// enough to restore a time, and the others stay until they are all older than that.
-    pub(crate) fn plan(catalog: &Catalog, key: KeyTag, cutoff_ms: u64) -> Pruning {
+    pub(crate) fn plan(catalog: &Catalog, key: KeyTag, cutoff_ms: u64, now_ms: u64) -> Pruning {
         let mut pruning = Pruning::default();
         let own = catalog.of_key(key);
         let timeline = Timeline::of(&own);
-        let early_points = timeline.points().take_while(|point| point.time_ms <= cutoff_ms);
+        // A time after `now_ms` is from a clock that was wrong, and would stop pruning until then.
+        let past_points = timeline.points().filter(|point| point.time_ms <= now_ms);
+        let early_points = past_points.take_while(|point| point.time_ms <= cutoff_ms);
         let Some(start) = early_points.last() else { return pruning };
         let Some(anchor) = own.bases_for(start.position, start.position).next() else {
             return pruning;

@@ -5,11 +5,12 @@ use super::prune::Pruning;
 use super::timeline::{Goal, Timeline};
 use super::*;
 
-const CLUSTER: Cluster = Cluster { id: ClusterId(1), origin: 2 };
-const KEY: KeyTag = KeyTag(1);
+pub(crate) const CLUSTER: Cluster = Cluster { id: ClusterId(1), origin: 2 };
+pub(crate) const KEY: KeyTag = KeyTag(1);
+const NOW_MS: u64 = 10_000_000;
 
 /// Returns a log object whose time is given in seconds.
-fn log(after: u64, last: u64, time_s: impl Into<Option<u64>>) -> Object {
+pub(crate) fn log(after: u64, last: u64, time_s: impl Into<Option<u64>>) -> Object {
     let time_ms = time_s.into().map(|time_s| 1000 * time_s);
     let name =
         LogName { after: Index(after), last: Index(last), time_ms, fingerprint: 0, key: KEY };
@@ -21,7 +22,7 @@ fn part(position: u64, begun_s: u64, number: u32, is_last: bool) -> Object {
     Object { name: Name::Part(PartName { base, number, is_last }), len: 1 }
 }
 
-fn base(position: u64, begun_s: u64) -> Object {
+pub(crate) fn base(position: u64, begun_s: u64) -> Object {
     part(position, begun_s, 0, true)
 }
 
@@ -33,7 +34,7 @@ fn with_key(mut object: Object, key: KeyTag) -> Object {
     object
 }
 
-fn catalog(objects: &[Object]) -> Catalog {
+pub(crate) fn catalog(objects: &[Object]) -> Catalog {
     Catalog::new(CLUSTER, objects.iter().copied().map(Listed::Intact))
 }
 
@@ -48,7 +49,7 @@ fn goal(objects: &[Object], time_s: u64) -> Result<[u64; 2], String> {
 }
 
 fn pruned(objects: &[Object], cutoff_s: u64) -> Vec<Object> {
-    let Pruning { first, then } = Pruning::plan(&catalog(objects), KEY, 1000 * cutoff_s);
+    let Pruning { first, then } = Pruning::plan(&catalog(objects), KEY, 1000 * cutoff_s, NOW_MS);
     [first, then].concat()
 }
 
@@ -120,6 +121,14 @@ fn pruning_keeps_the_last_state_however_old_it_is() {
 }
 
 #[test]
+fn pruning_goes_past_a_time_that_lies_in_the_future() {
+    let old = [base(0, 0), log(0, 10, 10), log(10, 20, 99_999)];
+    let objects = [&old[..], &[base(25, 25), log(20, 30, 30)]].concat();
+    assert_eq!(pruned(&objects, 29), []);
+    assert_eq!(pruned(&objects, 30), old);
+}
+
+#[test]
 fn the_objects_of_another_key_stay_until_all_of_them_are_too_old() {
     let other = [base(0, 0), log(0, 10, 10), log(10, 25, 25)].map(|it| with_key(it, KeyTag(2)));
     let own = [base(15, 15), log(10, 20, 20), base(28, 28), log(20, 30, 30)];
@@ -158,7 +167,7 @@ proptest! {
     ) {
         let mut random = fastrand::Rng::with_seed(seed);
         let cutoff_ms = 1000 * cutoff_s;
-        let Pruning { mut first, mut then } = Pruning::plan(&catalog(&objects), KEY, cutoff_ms);
+        let Pruning { mut first, mut then } = Pruning::plan(&catalog(&objects), KEY, cutoff_ms, NOW_MS);
         let end = |objects: &[Object]| stretches(objects).last().map(|it| it[1]);
         random.shuffle(&mut first);
         random.shuffle(&mut then);

@@ -112,7 +112,15 @@ fn extract(
     output.progress.clear();
     let (summary, end) = written.map_err(cannot_write)?;
     // Nobody accepts a backup without its end, so even a pipe gets none before the next digest.
-    replayer.finish_object()?;
+    replayer.advance_to_digest()?;
+    if replayer.checked < summary.position {
+        replayer.reader.progress.clear();
+        crate::log(format_args!(
+            "warning: the entries after position {} were not checked, because no digest follows \
+             them. The archiver was behind when it saved them",
+            replayer.checked.0
+        ));
+    }
     output.write_all(&end).and_then(|()| output.flush()).map_err(cannot_write)?;
     Ok(Extracted { summary, digest_count: replayer.digest_count })
 }

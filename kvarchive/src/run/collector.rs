@@ -43,7 +43,8 @@ pub(super) struct Collector {
     has_news: bool,
     /// The fingerprint of the entry at `last`, or 0 if that was not seen.
     fingerprint: u32,
-    /// Whether the next page must repeat the entry at `last`, to show that it is the same.
+    /// Whether the next page must repeat the entry at `last`. That shows whether it is still the
+    /// same, or else gives it a fingerprint for the next time.
     must_confirm: bool,
     /// The earlier entry with which the time of the next is compared.
     reference: Option<EntryHeader>,
@@ -61,7 +62,7 @@ impl Collector {
             is_doubtful: false,
             has_news: false,
             fingerprint,
-            must_confirm: fingerprint != 0,
+            must_confirm: true,
             reference: None,
         }
     }
@@ -80,7 +81,7 @@ impl Collector {
     /// have been put back to an earlier state, which neither the id nor the origin would show.
     /// Returns whether that changes the next request.
     pub(super) fn ask_for_confirmation(&mut self) -> bool {
-        self.fingerprint != 0 && !std::mem::replace(&mut self.must_confirm, true)
+        !std::mem::replace(&mut self.must_confirm, true)
     }
 
     /// Goes on without comparing the entry at `last`, which no node has any more. Returns whether
@@ -97,9 +98,11 @@ impl Collector {
         if self.must_confirm
             && let Some(repeated) = entries.next()
         {
-            if fingerprint(&repeated.header) != self.fingerprint {
+            let found = fingerprint(&repeated.header);
+            if self.fingerprint != 0 && found != self.fingerprint {
                 return Err(BadPage::Diverged);
             }
+            self.fingerprint = found;
             self.reference.get_or_insert(repeated.header);
             self.must_confirm = false;
         }
@@ -203,6 +206,13 @@ mod tests {
         collector.add(&page, RoundTrip { sent_ms: NOW_MS - 10, received_ms: NOW_MS })
     }
 
+    /// Returns a collector whose first page begins after `position`.
+    fn unconfirmed(position: u64) -> Collector {
+        let mut collector = Collector::after(Index(position), 0);
+        collector.skip_confirmation();
+        collector
+    }
+
     fn take_time(collector: &mut Collector) -> Option<u64> {
         let (name, _) = collector.take(KeyTag::UNENCRYPTED).unwrap();
         name.time_ms
@@ -210,7 +220,7 @@ mod tests {
 
     #[test]
     fn an_object_has_a_digest_and_the_present_time_only_if_it_has_caught_up() {
-        let mut collector = Collector::after(Index(10), 0);
+        let mut collector = unconfirmed(10);
         add(&mut collector, 12, Some(NOW_MS), &[header(1, 500)]).unwrap();
         let (name, content) = collector.take(KeyTag::UNENCRYPTED).unwrap();
         assert_eq!((name.after, name.last), (Index(10), Index(11)));
@@ -234,7 +244,7 @@ mod tests {
             (Some(NOW_MS - 3000), NOW_MS - 3000),
             (Some(NOW_MS), NOW_MS + 3000),
         ] {
-            let mut collector = Collector::after(Index(10), 0);
+            let mut collector = unconfirmed(10);
             add(&mut collector, 11, wall_ms, &[header(1, entry_ms)]).unwrap();
             assert_eq!(take_time(&mut collector), None, "{wall_ms:?}, {entry_ms}");
         }
@@ -242,7 +252,7 @@ mod tests {
 
     #[test]
     fn objects_have_no_time_while_that_of_the_entries_stands_still_or_just_after_it_went_back() {
-        let mut collector = Collector::after(Index(0), 0);
+        let mut collector = unconfirmed(0);
         for (time_ms, wall_ms, is_trusted) in [
             (0, 50_000, true),
             (1500, 50_000, true),
@@ -255,6 +265,17 @@ mod tests {
             add(&mut collector, 99, Some(NOW_MS), &[header(time_ms, wall_ms)]).unwrap();
             assert_eq!(take_time(&mut collector).is_some(), is_trusted, "at {time_ms}");
         }
+    }
+
+    #[test]
+    fn the_first_object_of_an_idle_cluster_has_a_fingerprint() {
+        let last = header(1, NOW_MS);
+        let mut collector = Collector::after(Index(10), 0);
+        assert_eq!(collector.wanted_after(), Index(9));
+        add(&mut collector, 10, Some(NOW_MS), &[last]).unwrap();
+        let (name, content) = collector.take(KeyTag::UNENCRYPTED).unwrap();
+        assert_eq!(name.fingerprint, fingerprint(&last));
+        assert!(content.payload.is_empty());
     }
 
     #[test]

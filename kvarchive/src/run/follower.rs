@@ -9,10 +9,13 @@ use raft::Index;
 use wire::LogPage;
 
 use super::collector::{BadPage, Collector, RoundTrip};
+use super::steady_clock::SteadyClock;
 use super::trouble::Trouble;
-use super::{Archiver, fail_if_refused, must_stop, pause};
+use super::{Archiver, fail_if_refused, must_stop, pause, rolled_back};
 use crate::failure::{Exit, Failure};
-use crate::limits::{IDLE_INTERVALS, POLL_INTERVAL, QUEUE_BYTES_MAX, SPARED_DISK_PAUSE};
+use crate::limits::{
+    LAG_WARNING_AFTER, POLL_INTERVAL, QUEUE_BYTES_MAX, SPARED_DISK_PAUSE, idle_interval,
+};
 use crate::name::{LogName, Name};
 use crate::object::{self, Sealed};
 use crate::{log, time};
@@ -34,6 +37,9 @@ pub(super) struct Follower<'a> {
     deadline: Option<Instant>,
     /// Whether the nodes have dropped entries that were not read.
     has_gap: bool,
+    /// Since when every page has ended before the cluster's position.
+    behind_since: Option<Instant>,
+    lag_trouble: Trouble,
     cluster_trouble: Trouble,
     clock_trouble: Trouble,
     queue_trouble: Trouble,
@@ -66,6 +72,8 @@ impl<'a> Follower<'a> {
             closed: None,
             deadline: None,
             has_gap: false,
+            behind_since: None,
+            lag_trouble: Trouble::new("the archive has caught up"),
             cluster_trouble: Trouble::new("the cluster answers again"),
             clock_trouble: Trouble::new("the clocks agree again"),
             queue_trouble: Trouble::new("reading the log again"),
@@ -115,6 +123,7 @@ impl<'a> Follower<'a> {
             Err(error) => return self.request_failed(&error),
         };
         self.cluster_trouble.ended();
+        *self.archiver.addresses.lock() = self.driver.addresses();
         let greeting_count = self.driver.greeting_count();
         let has_reconnected =
             std::mem::replace(&mut self.greeting_count, greeting_count) != greeting_count;
@@ -133,10 +142,14 @@ impl<'a> Follower<'a> {
             ),
         })?;
         self.note_clocks(&page, agreed_ms, trip);
+        self.note_lag(page.position);
         let mut state = self.archiver.state.lock();
         state.is_following = self.collector.wanted_after() == self.collector.last();
         state.read_position = self.collector.last();
-        state.agreed_ms = agreed_ms.or(state.agreed_ms);
+        if let Some((agreed_ms, keep)) = agreed_ms.zip(self.archiver.keep) {
+            let now = Instant::now();
+            state.clock.get_or_insert(SteadyClock::new(agreed_ms, now)).set(agreed_ms, now, keep);
+        }
         Ok(if self.collector.wanted_after() == page.position {
             POLL_INTERVAL
         } else if page.entries.is_empty() {
@@ -208,9 +221,24 @@ impl<'a> Follower<'a> {
         }
     }
 
+    fn note_lag(&mut self, position: Index) {
+        let entry_count = position.0 - self.collector.last().0;
+        if entry_count == 0 {
+            self.behind_since = None;
+            self.lag_trouble.ended();
+        } else if LAG_WARNING_AFTER <= self.behind_since.get_or_insert_with(Instant::now).elapsed()
+        {
+            self.lag_trouble.failed(format_args!(
+                "the archive is {entry_count} entries behind the cluster, and may get a gap. `kvcli \
+                 doctor` shows whether the nodes' disks read slowly"
+            ));
+        }
+    }
+
     fn close_object_if_due(&mut self) {
-        let intervals = if self.collector.has_entries() { 1 } else { IDLE_INTERVALS };
-        let wait = (intervals * self.interval).min(Duration::from_secs(60));
+        let idle_wait = idle_interval(self.interval);
+        let wait =
+            if self.collector.has_entries() { self.interval.min(idle_wait) } else { idle_wait };
         if self.collector.is_full() || self.closed.is_none_or(|closed| wait <= closed.elapsed()) {
             self.close_object();
         }
@@ -225,12 +253,17 @@ impl<'a> Follower<'a> {
         self.queue.send(sealed).expect("the uploader runs as long as this thread");
     }
 
+    /// Returns the failure for a cluster that has lost entries of the archive, and records that in
+    /// the target. The nodes will compact their log, and a later start could then not notice it.
     fn diverged(&self) -> Failure {
-        Exit::Refused.with_message(format!(
-            "the cluster no longer has the entry at position {} that the archive has. Probably the \
-             disks of all nodes were put back to an earlier state. The archive is unchanged, and \
-             has the newer data. To save this cluster too, choose another target",
+        let Archiver { cluster, target, .. } = self.archiver;
+        log(format_args!(
+            "the cluster no longer has the entry at position {} that the archive has",
             self.collector.last().0
-        ))
+        ));
+        if let Err(failure) = target.mark_rolled_back(*cluster) {
+            log(failure);
+        }
+        rolled_back(*cluster)
     }
 }

@@ -1,20 +1,20 @@
 //! Takes bases, and prunes. It decides from a listing of the target, so the work of another
 //! archiver counts, and an object that somebody has deleted is noticed.
 
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
-use clerk::internal::{BackupPage, requests};
 
+use super::base_reader::BaseReader;
 use super::trouble::Trouble;
 use super::{Archiver, State, new_driver, pause};
 use crate::catalog::Catalog;
 use crate::catalog::prune::Pruning;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::limits::{
-    BASE_ENTRIES_MAX, BASE_INTERVAL, BASE_RETRY_PAUSE_MAX, CONTENT_LEN, POLL_INTERVAL, RETRY_PAUSE,
-    REVIEW_INTERVAL_MAX,
+    BASE_ENTRIES_MAX, BASE_INTERVAL, BASE_KEEP_ALIVE_INTERVAL, BASE_RETRY_PAUSE_MAX, POLL_INTERVAL,
+    RETRY_PAUSE, REVIEW_INTERVAL_MAX, idle_interval,
 };
 use crate::name::{BaseId, Name, Object, PartName};
 use crate::object::{self, Content, Sealed};
@@ -23,9 +23,9 @@ use crate::{log, time};
 
 pub(super) struct Keeper {
     archiver: Arc<Archiver>,
-    endpoints: Vec<String>,
     options: clerk::Options,
-    keep: Option<Duration>,
+    /// The time between two checks that the newest base still exists.
+    check_interval: Duration,
     base_interval: Duration,
     base_entries: u64,
     prune_trouble: Trouble,
@@ -38,9 +38,8 @@ impl Keeper {
         let percent = 100 - getrandom::u32().unwrap_or(0) % 10;
         Keeper {
             archiver,
-            endpoints: args.endpoints.clone(),
             options,
-            keep: args.keep,
+            check_interval: idle_interval(args.interval),
             base_interval: args.base_interval.unwrap_or(by_default) * percent / 100,
             base_entries: BASE_ENTRIES_MAX * u64::from(percent) / 100,
             prune_trouble: Trouble::new("pruning works again"),
@@ -77,8 +76,13 @@ impl Keeper {
 
     /// Prunes, takes a base if one is due, and returns the newest base.
     fn review(&mut self, before: &State) -> Result<BaseId, Failure> {
-        let Archiver { cluster, target, encryption, state } = &*Arc::clone(&self.archiver);
-        let catalog = target.catalog(*cluster)?;
+        let Archiver { cluster, target, encryption, keep, state, .. } =
+            &*Arc::clone(&self.archiver);
+        // An archive that is never pruned may have millions of objects.
+        let catalog = match keep {
+            Some(_) => target.catalog(*cluster)?,
+            None => target.recent_catalog(*cluster, encryption.tag)?,
+        };
         target.remove_abandoned_uploads(*cluster);
         // This comes first, because a full target may have room for the base afterwards.
         match self.prune(&catalog) {
@@ -114,24 +118,34 @@ impl Keeper {
     }
 
     fn wait_for_next_review(&self, base: BaseId, before: &State) {
-        let shortest = self.keep.map_or(self.base_interval, |keep| keep.min(self.base_interval));
+        let Archiver { cluster, target, keep, state, .. } = &*self.archiver;
+        let shortest = keep.map_or(self.base_interval, |keep| keep.min(self.base_interval));
         let due = Instant::now() + (shortest / 2).min(REVIEW_INTERVAL_MAX);
+        let mut checked = Instant::now();
         loop {
             pause(POLL_INTERVAL);
-            let has_gap = self.archiver.state.lock().gap_count != before.gap_count;
+            let has_gap = state.lock().gap_count != before.gap_count;
             if has_gap || due <= Instant::now() || self.is_outdated(base) {
                 return;
+            }
+            if self.check_interval <= checked.elapsed() {
+                checked = Instant::now();
+                // If the target fails, the uploader says so.
+                if target.has_base(*cluster, base).is_ok_and(|has_base| !has_base) {
+                    log(format_args!("the base at position {} is gone", base.position.0));
+                    return;
+                }
             }
         }
     }
 
-    /// Deletes what `--keep` no longer needs. It goes by a time that the nodes have confirmed, so
-    /// that one clock which is far ahead deletes nothing.
+    /// Deletes what `--keep` no longer needs.
     fn prune(&self, catalog: &Catalog) -> Result<(), Failure> {
-        let Archiver { cluster, target, encryption, state } = &*self.archiver;
-        let Some((keep, now_ms)) = self.keep.zip(state.lock().agreed_ms) else { return Ok(()) };
+        let Archiver { cluster, target, encryption, keep, state, .. } = &*self.archiver;
+        let Some((keep, clock)) = keep.zip(state.lock().clock) else { return Ok(()) };
+        let now_ms = clock.wall_ms(Instant::now());
         let cutoff_ms = now_ms.saturating_sub(time::millis(keep));
-        let Pruning { first, then } = Pruning::plan(catalog, encryption.tag, cutoff_ms);
+        let Pruning { first, then } = Pruning::plan(catalog, encryption.tag, cutoff_ms, now_ms);
         let count = first.len() + then.len();
         target.delete(*cluster, first)?;
         target.delete(*cluster, then)?;
@@ -160,37 +174,35 @@ impl Keeper {
 
     /// Reads a base from the cluster and uploads it. `parts` gets each object that may be stored.
     fn upload_base(&self, parts: &mut Vec<Object>) -> Result<BaseId, Failure> {
-        let Archiver { cluster, target, encryption, .. } = &*self.archiver;
-        let failed = |error: &dyn std::fmt::Display| Exit::Refused.with_message(error.to_string());
-        // The connection ends with this attempt, so the node frees what it has kept for it.
-        let mut driver = new_driver(&self.endpoints, &self.options)?;
-        let BackupPage { mut part, mut next } =
-            driver.execute(requests::base()).map_err(|error| failed(&error))?;
-        let base =
-            BaseId { position: part.position, begun_ms: time::now_ms(), key: encryption.tag };
-        let mut writer =
-            backup::Writer::new(cluster.id, base.position, base.begun_ms, part.time_ms);
-        let mut upload = |payload: Vec<u8>, is_last| {
+        let Archiver { cluster, encryption, addresses, .. } = &*self.archiver;
+        let driver = new_driver(&addresses.lock(), &self.options)?;
+        let begun_ms = time::now_ms();
+        let mut reader = BaseReader::begin(driver, cluster.id, begun_ms)?;
+        let base = BaseId { position: reader.position, begun_ms, key: encryption.tag };
+        while !reader.is_done() {
+            let content = Content { digest: None, payload: reader.next_part()? };
             let number = u32::try_from(parts.len()).expect("a node's memory holds fewer parts");
-            let name = Name::Part(PartName { base, number, is_last });
-            let Sealed { object, bytes } =
-                object::seal(*cluster, name, &Content { digest: None, payload }, encryption);
-            parts.push(object);
-            target.put(*cluster, object, &bytes.into())
-        };
-        let mut pending = Vec::new();
-        loop {
-            writer.push(&part.records, &mut pending).map_err(|error| failed(&error))?;
-            while CONTENT_LEN <= pending.len() {
-                let rest = pending.split_off(CONTENT_LEN);
-                upload(std::mem::replace(&mut pending, rest), false)?;
-            }
-            let Some(request) = next else { break };
-            BackupPage { part, next } = driver.execute(request).map_err(|error| failed(&error))?;
+            let name = Name::Part(PartName { base, number, is_last: reader.is_done() });
+            let sealed = object::seal(*cluster, name, &content, encryption);
+            parts.push(sealed.object);
+            self.upload_part(sealed, &mut reader)?;
         }
-        writer.finish(&mut pending).map_err(|error| failed(&error))?;
-        upload(pending, true)?;
         Ok(base)
+    }
+
+    /// Uploads a part on another thread, and keeps the base alive on its node for that long.
+    fn upload_part(&self, part: Sealed, reader: &mut BaseReader) -> Result<(), Failure> {
+        let Archiver { cluster, target, .. } = &*self.archiver;
+        let (sender, receiver) = mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(move || sender.send(target.put(*cluster, part.object, &part.bytes.into())));
+            loop {
+                match receiver.recv_timeout(BASE_KEEP_ALIVE_INTERVAL) {
+                    Ok(uploaded) => return uploaded,
+                    Err(_) => reader.keep_alive()?,
+                }
+            }
+        })
     }
 }
 

@@ -172,6 +172,10 @@ impl Unpacked {
         Unpacked { path, line: text(&line), entries }
     }
 
+    fn remove_digest(&mut self) {
+        self.line = format!("{} -\n", self.line.rsplit_once(' ').unwrap().0);
+    }
+
     /// Replaces the object by one with valid checksums. It is not compressed, so it has another
     /// length and name than before.
     fn store(&self) {
@@ -193,12 +197,30 @@ fn a_replay_that_ends_in_another_state_than_the_cluster_had_is_refused() {
 }
 
 #[test]
+fn an_object_without_a_digest_is_checked_by_the_next_one_or_else_named_as_unchecked() {
+    let archive = Archive::unencrypted();
+    let (writer, _) = fill(&archive);
+    let mut altered = Unpacked::with_other_value(&archive, &writer);
+    altered.remove_digest();
+    altered.store();
+    let at = format!("--at {}", writer.positions[1]);
+    archive.expect_refusal(&at, 1, &["another state than the cluster had"]);
+
+    for object in archive.objects("log") {
+        if writer.positions[1] <= position_in_name(&object, 0) {
+            fs::remove_file(object).unwrap();
+        }
+    }
+    archive.read("extract", &format!("- {at}")).expect_code(0).expect_output(&["were not checked"]);
+}
+
+#[test]
 fn overlapping_objects_with_different_entries_are_refused() {
     let archive = Archive::unencrypted();
     let (writer, _) = fill(&archive);
     let mut copy = Unpacked::with_other_value(&archive, &writer);
     let original = fs::read(&copy.path).unwrap();
-    copy.line = format!("{} -\n", copy.line.rsplit_once(' ').unwrap().0);
+    copy.remove_digest();
     copy.store();
     fs::write(&copy.path, original).unwrap();
     let words = ["has other entries than the objects that it overlaps"];

@@ -4,12 +4,12 @@ use nix::sys::signal::Signal;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, wait_until};
 
-use crate::archive::{Archive, Archiver, Metrics, now_ms, shown, time_ms};
+use crate::archive::{Archive, Archiver, Metrics, now_ms, position_in_name, shown, time_ms};
 use crate::writer::Writer;
 
 /// Writes until the only node has dropped the entry at `position`. Calls `after_write` with the
 /// position of each write.
-fn write_until_dropped(
+pub(crate) fn write_until_dropped(
     cluster: &Cluster,
     writer: &Writer,
     position: u64,
@@ -101,6 +101,38 @@ fn an_archiver_resumes_after_sigkill_without_a_new_base_and_saves_all_on_sigterm
 
     assert_eq!(archive.objects("base").len(), 1);
     archive.read("verify", "").expect_code(0);
+    writer.expect_all(&archive.extract("").unwrap());
+}
+
+#[test]
+fn an_archiver_takes_bases_although_the_node_of_its_endpoints_is_gone() {
+    let mut cluster = Cluster::start(3);
+    let mut writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    let endpoint = &cluster.nodes[0].client_addr;
+    let args = format!("--unencrypted --interval 100ms --base-interval 1s --endpoints {endpoint}");
+    let _archiver = Archiver::spawn(archive.command("run", &args));
+    archive.wait_until_current();
+
+    cluster.kill(0);
+    let position = writer.write();
+    wait_until("a base has that write", WAIT_MAX, || {
+        archive.objects("base").iter().any(|base| position <= position_in_name(base, 0))
+    });
+}
+
+#[test]
+fn an_archiver_takes_a_new_base_soon_after_the_target_has_lost_its_content() {
+    let cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    let archiver = archive.start(&cluster, "");
+    archive.wait_until_current();
+    for base in archive.objects("base") {
+        std::fs::remove_file(base).unwrap();
+    }
+    archiver.wait_for_line("is gone");
+    archive.wait_for_position(writer.write());
     writer.expect_all(&archive.extract("").unwrap());
 }
 

@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 use tests::Cluster;
 
 use crate::archive::{Archive, shown, time_ms};
+use crate::gaps::write_until_dropped;
 use crate::writer::Writer;
 
 fn contents(objects: &[PathBuf]) -> Vec<Vec<u8>> {
@@ -103,6 +104,8 @@ fn an_archiver_refuses_a_cluster_whose_disks_were_rolled_back() {
     archiver.signal(Signal::SIGCONT);
 
     archiver.expect_exit(5, "put back to an earlier state");
+    // Now the nodes can no longer show that entry, and the archive would seem to have a gap.
+    write_until_dropped(&cluster, &writer, last + 1, |_| {});
     archive.start(&cluster, "").expect_exit(5, "put back to an earlier state");
     writer.expect_all(&archive.extract("").unwrap());
 }
