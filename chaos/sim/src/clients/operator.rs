@@ -9,7 +9,7 @@ use wire::{Member, MemberChange};
 
 use crate::clients::clerks;
 use crate::faults::effects::Effect;
-use crate::faults::{inject, lost_majority};
+use crate::faults::{inject, lost_majority, recovery};
 use crate::machine::disk::WatchedDisk;
 use crate::machine::process;
 use crate::plan::stream;
@@ -219,7 +219,9 @@ fn join(world: &mut World, node: usize) -> bool {
     let mut disk = WatchedDisk::new();
     data::init_empty(&mut disk, &identity).expect("init succeeds on an empty disk");
     world.hosts[node].set_disk(identity, disk);
-    process::start(world, node);
+    if recovery::may_start(world, node) {
+        process::start(world, node);
+    }
     true
 }
 
