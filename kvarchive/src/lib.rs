@@ -13,6 +13,8 @@
 mod catalog; // what the names of a cluster's objects say
 mod commands; // the commands that read an archive
 mod failure; // errors and exit codes
+#[cfg(any(test, fuzzing))]
+pub mod fuzz; // what must hold for any bytes in a target
 mod keys; // encryption with age
 mod limits; // limits, with their reasons
 mod name; // the names of objects

@@ -141,7 +141,7 @@ impl Name {
     }
 
     /// Parses the fields of a path below a cluster's folder, without checking them.
-    fn parse(path: &str) -> Option<Name> {
+    pub(crate) fn parse(path: &str) -> Option<Name> {
         let (kind, file) = path.split_once('/')?;
         let position = |text: &str| text.parse().ok().map(Index);
         let time = |text: &str| text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok();

@@ -1,5 +1,5 @@
-//! The fuzz targets of `fuzz/` as properties: any bytes, damaged messages, and streams cut into
-//! reads anywhere.
+//! The fuzz targets of `tests/fuzz` as properties: any bytes, damaged messages, and streams cut
+//! into reads anywhere.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
