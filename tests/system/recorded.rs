@@ -1,13 +1,15 @@
-//! Tests that this version reads the data directory, dumps, backup and resume token that earlier
-//! versions have written: see `tests/compat/README.md`.
+//! Tests that this version reads the data directory, dumps, backup, archive and resume token that
+//! earlier versions have written: see `tests/compat/README.md`.
 
 use std::path::Path;
+use std::process::{Child, Command};
 
 use clerk::internal::Purpose;
 use clerk::{Clerk, Options, ResumeToken};
+use nix::sys::signal::Signal;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput, programs};
+use tests::{Cluster, CommandOutput, process, programs};
 use wire::{
     Compare, Condition, LockOp, NewLease, Op, Operand, Relation, Reply, Request, SessionId, Step,
     Txn, Write, WriteId,
@@ -136,6 +138,7 @@ fn record(dir: &Path) {
     act_as_admin(&mut cluster, dir);
     run(&cluster, "user grant root admin --all");
     write_all_kinds(&cluster, dir, "snapshot");
+    let mut archiver = start_archiver(&cluster, dir);
     let written = cluster.status().number("n1", "applied_index");
     wait_until("a snapshot has all that", WAIT_MAX, || {
         run(&cluster, "put filler 1");
@@ -157,9 +160,41 @@ fn record(dir: &Path) {
     save("dump", run(&cluster, "dump").as_bytes());
     save("dump.jsonl", run(&cluster, "dump -o jsonl").as_bytes());
     save("backup", &cluster.kvcli(["backup", "-"]).expect_code(0).stdout);
+    process::signal(&archiver, Signal::SIGTERM);
+    assert!(archiver.wait().expect("it runs").success());
     assert!(cluster.terminate(0).success());
     copy(&cluster.nodes[0].data_dir, &dir.join("n1"), &without_zeros);
     std::fs::remove_file(dir.join("n1/lock")).expect("it can be removed");
+}
+
+/// Returns the command `kvarchive` with these words, in the folder of a version.
+fn kvarchive(version: &Path, words: &str) -> Command {
+    let mut command = programs::command(programs::all().join("kvarchive"));
+    command.args(words.split(' ')).current_dir(version);
+    command
+}
+
+/// Starts an encrypted archive in `dir`, and waits for its base.
+fn start_archiver(cluster: &Cluster, dir: &Path) -> Child {
+    let key = CommandOutput::run(kvarchive(dir, "keygen archive.key"), b"").expect_code(0).stdout;
+    let mut command = kvarchive(dir, "run archive --token-file root.token");
+    command.env("KVARCHIVE_RECIPIENT", str::from_utf8(&key).expect("a text"));
+    command.env("KVARCHIVE_ENDPOINTS", cluster.endpoints());
+    let archiver = process::spawn(command).expect("it starts");
+    wait_until("the archive has a base", WAIT_MAX, || {
+        CommandOutput::run(kvarchive(dir, "status archive"), b"").code == 0
+    });
+    archiver
+}
+
+/// Checks that a replay of the recorded archive meets its digests, and ends with the keys of `dump`.
+fn extract_and_compare(version: &Path, dump: &str) {
+    let extract = kvarchive(version, "extract archive - --key-file archive.key");
+    let extracted = CommandOutput::run(extract, b"").expect_code(0);
+    assert!(!extracted.stderr.contains("warning"), "{extracted}");
+    let empty = Cluster::start(1);
+    empty.kvcli_reading(&extracted.stdout, ["load", "-"]).expect_code(0);
+    assert_eq!(run(&empty, "dump"), dump);
 }
 
 /// Prepares a one-node cluster, without starting it, from a copy of the data directory that a
@@ -221,6 +256,11 @@ fn stored_data_of_every_version_is_still_readable() {
             let empty = Cluster::start(1);
             empty.kvcli([Path::new("load"), &version.join(file)]).expect_code(0);
             assert_eq!(run(&empty, "dump"), dump, "{file}");
+        }
+
+        // 0.3.0 had no archiver.
+        if !version.ends_with("0.3.0") {
+            extract_and_compare(&version, &dump);
         }
 
         cluster.kill(0);
