@@ -187,7 +187,7 @@ fn start_archiver(cluster: &Cluster, dir: &Path) -> Child {
     archiver
 }
 
-/// Checks that a replay of the recorded archive meets its digests, and ends with the keys of `dump`.
+/// Checks that the recorded archive replays with equal digests, and ends with the keys of `dump`.
 fn extract_and_compare(version: &Path, dump: &str) {
     let extract = kvarchive(version, "extract archive - --key-file archive.key");
     let extracted = CommandOutput::run(extract, b"").expect_code(0);

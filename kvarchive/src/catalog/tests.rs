@@ -166,8 +166,8 @@ proptest! {
         seed: u64,
     ) {
         let mut random = fastrand::Rng::with_seed(seed);
-        let cutoff_ms = 1000 * cutoff_s;
-        let Pruning { mut first, mut then } = Pruning::plan(&catalog(&objects), KEY, cutoff_ms, NOW_MS);
+        let pruning = Pruning::plan(&catalog(&objects), KEY, 1000 * cutoff_s, NOW_MS);
+        let Pruning { mut first, mut then } = pruning;
         let end = |objects: &[Object]| stretches(objects).last().map(|it| it[1]);
         random.shuffle(&mut first);
         random.shuffle(&mut then);
