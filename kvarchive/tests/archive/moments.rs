@@ -147,6 +147,8 @@ fn a_replay_stops_where_the_cluster_rises_to_a_level_that_it_does_not_know() {
     let _archiver = archive.start(&cluster, "");
     archive.wait_until_current();
     let before = writer.write();
+    // An extract replays to the end of this write's object, which must not have the new level.
+    archive.wait_for_position(before);
 
     assert!(cluster.terminate(0).success());
     cluster.nodes[0].kvnode = programs::kvnode_next();
