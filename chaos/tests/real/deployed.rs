@@ -11,6 +11,9 @@ use crate::up::counter;
 const PIDS: &str = r"grep -slaP '^kvnode\x00run\x00' /proc/[0-9]*/cmdline | sort | grep .";
 /// The script that succeeds if a node is paused.
 const IS_PAUSED: &str = "grep -q '(kvnode) T' /proc/[0-9]*/stat";
+/// The command that succeeds if no guard runs. Without `-q`, grep would also fail if any process
+/// ended while it reads.
+const HAS_NO_GUARD: &str = "! grep -qx chaos-guard /proc/[0-9]*/comm";
 /// The options of a run that is as short and as light as possible.
 const SHORT: &str = "--yes --time 8s --clients 4 --rate 100";
 
@@ -162,7 +165,7 @@ fn the_hosts_end_their_faults_at_the_deadline_without_a_controller() {
     for fault in ["partition n1", "pause n2", "kill n3"] {
         lan.json(&format!("inject --yes --allow-outage {fault}"));
     }
-    lan.wait_until("no guard is left", "! grep -x chaos-guard /proc/[0-9]*/comm");
+    lan.wait_until("no guard is left", HAS_NO_GUARD);
     assert_eq!(lan.run("rules"), before);
     lan.run("kvcli wait --all");
 }
@@ -435,7 +438,7 @@ fn a_run_names_a_host_that_is_lost_and_its_faults_end_even_if_the_controller_is_
     let run = "chaos run both.toml --cluster cluster.toml --yes --time 20s --rate 100";
     let await_pause = format!("until {IS_PAUSED}; do kill -0 $!; sleep 0.1; done");
     let wait_healed = || {
-        lan.wait_until("no guard is left", "! grep -x chaos-guard /proc/[0-9]*/comm");
+        lan.wait_until("no guard is left", HAS_NO_GUARD);
         assert_eq!(lan.run("rules"), before);
         lan.run("kvcli wait --all");
     };
