@@ -28,6 +28,20 @@ pub(crate) fn obstacle(dir: &Path) -> Option<String> {
 /// Builds `kvnode` and `kvcli` of the last released version, from its git commit, and returns their
 /// directory.
 pub(crate) fn build() -> Result<PathBuf> {
+    let dir = unpack()?;
+    let mut build = cargo_in(&dir);
+    build.args(["build", "--locked", "--release", "--package=kvnode", "--package=kvcli"]);
+    shell::run(build.env("CARGO_PROFILE_RELEASE_DEBUG", "false"))?;
+    Ok(dir.join("target/release"))
+}
+
+/// Lets the last released version make its own release files, in the directory `to`.
+pub(crate) fn pack(to: &Path) -> Result<()> {
+    shell::run(cargo_in(&unpack()?).args(["xtask", "dist"]).arg(to))
+}
+
+/// Unpacks the sources of the last released version, and returns their directory.
+fn unpack() -> Result<PathBuf> {
     let dir = target_dir().join("releases").join(VERSION);
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // The files get the time of the commit, so unpacking them again causes no new build.
@@ -35,12 +49,13 @@ pub(crate) fn build() -> Result<PathBuf> {
     let mut git = Command::new("git");
     shell::run(git.args(["archive", COMMIT, "--output"]).arg(&archive).current_dir(root()))?;
     shell::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&dir))?;
+    Ok(dir)
+}
 
-    let mut build = cargo();
-    build.args(["build", "--locked", "--release", "--package=kvnode", "--package=kvcli"]);
-    build.env("CARGO_TARGET_DIR", dir.join("target")).env("CARGO_PROFILE_RELEASE_DEBUG", "false");
-    shell::run(build.current_dir(&dir))?;
-    Ok(dir.join("target/release"))
+fn cargo_in(dir: &Path) -> Command {
+    let mut command = cargo();
+    command.env("CARGO_TARGET_DIR", dir.join("target")).current_dir(dir);
+    command
 }
 
 #[cfg(test)]

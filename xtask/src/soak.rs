@@ -16,10 +16,11 @@ use crate::{
 
 /// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
 /// for a duration or size.
-const JOBS: [&str; 12] = [
+const JOBS: [&str; 13] = [
     "upgrade",
     "ansible",
     "ansible-upgrade",
+    "life",
     "openapi",
     "simulate",
     "explore",
@@ -70,7 +71,7 @@ pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
     if install && parts.iter().any(|part| name_of(part) == "arm64") {
         ARM64.install_tools()?;
     }
-    if install && parts.iter().any(|part| name_of(part) == "archive") {
+    if install && parts.iter().any(|part| matches!(name_of(part), "archive" | "life")) {
         containers::install_rclone()?;
     }
     let mut summary = String::new();
@@ -114,6 +115,8 @@ fn obstacle(part: &str) -> Option<String> {
         "upgrade" | "mixed" => release::obstacle(&root()),
         "ansible" | "deployed" => ansible_obstacle(),
         "ansible-upgrade" => ansible_obstacle().or_else(|| release::obstacle(&root())),
+        "life" if NATIVE == ARM64 => Some("needs an x86-64 machine".to_owned()),
+        "life" => obstacle("ansible-upgrade").or_else(|| obstacle("archive")),
         "http" => host::unmet_need("nginx").map(|need| format!("needs {need}")),
         "archive" => host::unmet_need("s3").map(|need| format!("needs {need}")),
         "openapi" if !schemathesis().exists() => {
@@ -169,6 +172,13 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
         "upgrade" | "mixed" | "ansible-upgrade" => {
             let old_programs = release::build()?;
             shell::run(build_soak(seed)?.args(part.split('=')).arg("--release").arg(old_programs))
+        }
+        "life" => {
+            let packages = target_dir().join("soak-life");
+            let quick = false;
+            release::pack(&packages)?;
+            dist::run(NATIVE, None, quick, Some(packages.clone()))?;
+            shell::run(build_soak(seed)?.args(["life", "--packages"]).arg(packages))
         }
         "arm64" => {
             let programs = unpack_arm64()?;

@@ -10,6 +10,7 @@ mod floods; // handshakes that never end
 mod heavy; // small writes from many clients, or large ones
 mod idle; // 4,000 connections that say nothing for long
 mod kills; // SIGKILL while snapshots are taken
+mod life; // from the last release to the loss of all machines, by the docs
 mod outage; // a follower that is down for ten minutes
 mod upgrade; // from a release to this version, back, and forward again
 mod volume; // gibibytes through overwrites, a restart, a refill and a backup
@@ -32,6 +33,9 @@ struct Args {
     /// The directory with the programs for arm64
     #[arg(long, required_if_eq("part", "arm64"))]
     arm64: Option<PathBuf>,
+    /// The directory with the Debian packages of the last release and of this version
+    #[arg(long, required_if_eq("part", "life"))]
+    packages: Option<PathBuf>,
 }
 
 #[derive(Clone, ValueEnum)]
@@ -52,6 +56,7 @@ enum Part {
     Ansible,
     AnsibleUpgrade,
     Deployed,
+    Life,
     Arm64,
 }
 
@@ -62,7 +67,7 @@ fn main() -> ExitCode {
         say(panic);
         std::process::abort();
     }));
-    let Args { part, length, release, arm64 } = match Args::try_parse() {
+    let Args { part, length, release, arm64, packages } = match Args::try_parse() {
         Ok(args) => args,
         Err(error) => {
             eprint!("{error}");
@@ -92,6 +97,7 @@ fn main() -> ExitCode {
         Part::Ansible => ansible::life(),
         Part::AnsibleUpgrade => ansible::upgrade(&release.expect("clap requires it")),
         Part::Deployed => deployed::run(seconds(600), tests::host::seed()),
+        Part::Life => life::run(&packages.expect("clap requires it")),
         Part::Arm64 => upgrade::arm64::run(&arm64.expect("clap requires it"), seconds(120)),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
