@@ -91,8 +91,12 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
         ));
     }
     let encryption = Encryption::new(&args.recipient)?;
-    let options = client_options(args)?;
+    let tls = load_tls(args)?;
     let target = Target::create(&args.target)?;
+    if let Some(tls) = &tls {
+        target.runtime.spawn(warn_before_expiry(tls.clone()));
+    }
+    let options = clerk::Options::default().with_tls(tls).with_token_file(args.token_file.clone());
     let state: Arc<Mutex<State>> = Arc::default();
     if let Some(address) = args.listen_metrics {
         metrics::serve(address, target.runtime, Arc::clone(&state))?;
@@ -171,15 +175,22 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure
         .map_err(|error| Exit::Local.with_message(format!("cannot start a thread: {error}")))
 }
 
-fn client_options(args: &RunArgs) -> Result<clerk::Options, Failure> {
+fn load_tls(args: &RunArgs) -> Result<Option<tls::Client>, Failure> {
     let [ca, cert, key] = [&args.tls_ca, &args.tls_cert, &args.tls_key]
         .map(|file| file.as_deref().or(args.tls.as_deref()));
     let tls = ca.map(|ca| tls::Client::load(ca, cert.zip(key))).transpose();
-    let tls = tls.map_err(|error| Exit::Usage.with_message(error.to_string()))?;
-    if let Some(warning) = tls.as_ref().and_then(tls::Client::expiry_warning) {
-        log(format_args!("warning: {warning}"));
+    tls.map_err(|error| Exit::Usage.with_message(error.to_string()))
+}
+
+/// Logs a warning now and once a day, as long as the archiver's certificate expires soon.
+async fn warn_before_expiry(tls: tls::Client) {
+    let mut days = tokio::time::interval(Duration::from_hours(24));
+    loop {
+        days.tick().await;
+        if let Some(warning) = tls.expiry_warning() {
+            log(format_args!("warning: {warning}"));
+        }
     }
-    Ok(clerk::Options::default().with_tls(tls).with_token_file(args.token_file.clone()))
 }
 
 fn new_driver(endpoints: &[String], options: &clerk::Options) -> Result<Driver, Failure> {

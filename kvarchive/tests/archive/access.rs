@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use tests::{Cluster, host};
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, host, wait_until};
 
 use crate::archive::{Archive, Archiver};
 use crate::facts::{Item, text};
@@ -42,6 +43,22 @@ fn over_tls_only_an_admin_of_all_keys_can_archive() {
     assert!(archive.all_objects().is_empty());
     archive.catch_up(&cluster, &tls("client-root"));
     assert_eq!(archive.extract("").unwrap().facts[&Item::Key("secret".to_owned())], "42");
+}
+
+/// The archiver's clock starts 340 days ahead, and a day passes in each second. It needs no
+/// cluster, because it warns while it waits for one, too.
+#[test]
+fn a_running_archiver_warns_every_day_that_its_certificate_expires() {
+    if host::lacks("faketime", "a_running_archiver_warns_every_day_that_its_certificate_expires") {
+        return;
+    }
+    let archive = Archive::unencrypted();
+    archive.shell("kvnode certs init; kvnode certs client root").expect_code(0);
+    let args = "--unencrypted --tls certs/client-root.pem --endpoints 127.0.0.1:1";
+    let mut command = archive.command("run", args);
+    archive.fake_clock(&mut command, "+340d x86400");
+    let archiver = Archiver::spawn(command);
+    wait_until("it warns twice", WAIT_MAX, || archiver.log().matches("certs renew").count() >= 2);
 }
 
 #[test]

@@ -103,6 +103,13 @@ impl Archive {
         CommandOutput::run(command, b"")
     }
 
+    /// Gives `command` a wrong clock. `setting` is in the notation of libfaketime, such as `+2d`.
+    pub(crate) fn fake_clock(&self, command: &mut Command, setting: &str) {
+        // `faketime` itself would stay between the test and the archiver, and keep signals from it.
+        let library = self.shell("faketime -f +1 printenv LD_PRELOAD").expect_code(0).stdout;
+        command.env("LD_PRELOAD", text(&library).trim()).env("FAKETIME", setting);
+    }
+
     /// Extracts a backup, or returns the output of the failure. That must leave no file behind.
     pub(crate) fn extract(&self, args: &str) -> Result<Backup, CommandOutput> {
         let dir = TempDir::new_in(&self.dir).unwrap();

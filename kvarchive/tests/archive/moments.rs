@@ -115,11 +115,9 @@ fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_objects_need_a_positi
     archive.catch_up(&cluster, "");
     let objects = archive.all_objects();
 
-    // `faketime` itself would stay between this test and the archiver, and keep signals from it.
-    let library = archive.shell("faketime -f +1 printenv LD_PRELOAD").expect_code(0).stdout;
     let mut command =
         archive.run_command(&cluster, "--interval 100ms --keep 1h --base-interval 1s");
-    command.env("LD_PRELOAD", text(&library).trim()).env("FAKETIME", "+2d");
+    archive.fake_clock(&mut command, "+2d");
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     let archiver = Archiver::spawn(command);
     archiver.wait_for_line("this machine's clock shows");
