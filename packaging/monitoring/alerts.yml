@@ -37,7 +37,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes: {{ $labels.outcome }}"
-          description: Delete keys, free the disk, or raise --max-data-bytes on all members. With log_full, see whether a member is behind.
+          description: Delete keys, free the disk, or raise --max-data-bytes on all members. With log_full, find out why a majority is slow.
 
       - alert: KvnodeDisksNearlyFull
         expr: count by (job) (kvnode_finding{summary="its disk is nearly full"} or kvnode_disk_full == 1) >= count by (job) (kvnode_disk_full) / 2
@@ -132,7 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory for keys and values"
-          description: Above the limit writes are refused. Delete keys, or raise --max-data-bytes on all members. With log_full, see whether a member is behind.
+          description: Above the limit writes are refused. Delete keys, or raise --max-data-bytes on all members.
 
       - alert: KvnodeHistoryShort
         expr: max by (job) (kvnode_finding{summary="the history of the busiest keys is shorter than its age"}) == 1
@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the clients that it can have"
-          description: Raise LimitNOFILE, or find the program that opens so many connections.
+          description: Find the program that opens so many connections, or spread the clients over more nodes.
 
       - alert: KvnodeSlowDisk
         expr: histogram_quantile(0.99, rate(kvnode_sync_seconds_bucket[10m])) > 0.1
@@ -172,7 +172,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Others will soon refuse the certificate of {{ $labels.instance }}, or refuse it now
-          description: "`kvnode certs node` renews it. The node uses the new file at once."
+          description: "`kvnode certs renew` renews it. The node uses the new file as soon as you install it."
 
       - alert: KvnodeManyElections
         expr: increase(kvnode_leader_changes_total[1h]) > 6
