@@ -1,5 +1,5 @@
-//! Draws the throughput curves as SVG, on logarithmic axes. The picture has no background, and its
-//! colours are readable on light and dark pages.
+//! Draws the results as SVG. The pictures have no background, and their colours are readable on
+//! light and dark pages.
 
 use std::path::Path;
 
@@ -19,10 +19,65 @@ const COLOURS: [(Store, RGBColor); 4] = [
     (Store::Redis, RGBColor(205, 70, 110)),
 ];
 
-/// Writes an SVG chart of throughput against clients, value size, keys and nodes, with puts on the
-/// left and gets on the right.
-pub(crate) fn draw(rows: &[Row], path: &Path) -> Result<()> {
-    let picture = SVGBackend::new(path, (880, 1000)).into_drawing_area();
+/// The width of a picture, in pixels like the following sizes.
+const WIDTH: u32 = 880;
+/// The height of a heading in the summary.
+const HEADING_HEIGHT: u32 = 40;
+/// The height of a group of bars with its title.
+const BARS_HEIGHT: u32 = 116;
+/// The distance from one bar to the next.
+const BAR_STEP: i32 = 20;
+/// The distance of the bars from the left edge, which leaves space for the names of the stores.
+const BAR_LEFT: i32 = 160;
+const BAR_LEN_MAX: f64 = 190.0;
+
+type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+
+/// Writes a bar chart of the rows that are in the README, in two columns.
+pub(crate) fn draw_summary(rows: &[Row], path: &Path) -> Result<()> {
+    let (rates, costs): (Vec<&Row>, Vec<&Row>) =
+        rows.iter().filter(|row| row.in_readme).partition(|row| row.unit.more_is_better());
+    let line_count = (rates.len().div_ceil(2) + costs.len().div_ceil(2)) as u32;
+    let height = 2 * HEADING_HEIGHT + line_count * BARS_HEIGHT;
+    let picture = SVGBackend::new(path, (WIDTH, height)).into_drawing_area();
+    let mut rest = picture.clone();
+    for (heading, rows) in [("More is better", rates), ("Less is better", costs)] {
+        rest.draw_text(heading, &bold_font(20), (0, 8))?;
+        (_, rest) = rest.split_vertically(HEADING_HEIGHT);
+        for pair in rows.chunks(2) {
+            for (area, row) in rest.split_evenly((1, 2)).iter().zip(pair) {
+                bars(area, row)?;
+            }
+            (_, rest) = rest.split_vertically(BARS_HEIGHT);
+        }
+    }
+    Ok(picture.present()?)
+}
+
+/// Draws the name of `row`, and below it a bar for each store. The scale is linear, and starts at
+/// zero.
+fn bars(area: &Area<'_>, row: &Row) -> Result<()> {
+    area.draw_text(&row.name, &bold_font(17), (0, 0))?;
+    let largest = COLOURS.iter().filter_map(|(store, _)| row.median(*store)).fold(0.0, f64::max);
+    let mut top = 0;
+    for (store, colour) in COLOURS {
+        top += BAR_STEP;
+        area.draw_text(store.name(), &font(), (0, top + 2))?;
+        let mut right = BAR_LEFT;
+        if let Some(median) = row.median(store) {
+            right += (median / largest * BAR_LEN_MAX).ceil() as i32;
+            let corners = [(BAR_LEFT, top), (right, top + BAR_STEP - 5)];
+            area.draw(&Rectangle::new(corners, colour.filled()))?;
+        }
+        area.draw_text(&row.cell(store), &font(), (right + 6, top + 2))?;
+    }
+    Ok(())
+}
+
+/// Writes a chart of throughput against clients, value size, keys and nodes, on logarithmic axes,
+/// with puts on the left and gets on the right.
+pub(crate) fn draw_growth(rows: &[Row], path: &Path) -> Result<()> {
+    let picture = SVGBackend::new(path, (WIDTH, 1000)).into_drawing_area();
     let (legend, panels) = picture.split_vertically(40);
     let mut x = 170;
     for (store, colour) in COLOURS {
@@ -39,7 +94,7 @@ pub(crate) fn draw(rows: &[Row], path: &Path) -> Result<()> {
 }
 
 fn panel(
-    area: &DrawingArea<SVGBackend<'_>, Shift>,
+    area: &Area<'_>,
     rows: &[Row],
     curve: Curve,
     operation: Operation,
@@ -82,4 +137,8 @@ fn panel(
 
 fn font() -> TextStyle<'static> {
     ("sans-serif", 17).into_font().color(&GREY)
+}
+
+fn bold_font(size: u32) -> TextStyle<'static> {
+    ("sans-serif", size, FontStyle::Bold).into_font().color(&GREY)
 }

@@ -4,7 +4,7 @@
 //! docs/performance.md explains the method. To measure a cluster that already runs, use
 //! `kvcli bench`.
 
-mod chart; // curves as SVG
+mod chart; // bars and curves as SVG
 mod cluster; // a running store of any kind
 mod etcd; // its settings and its protocol
 mod guard; // instructions per request

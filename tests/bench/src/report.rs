@@ -15,9 +15,8 @@ use crate::table::{Row, Section, losses, table};
 use crate::{chart, etcd, probe};
 
 const PAGE: &str = "docs/performance.md";
-const CHART: &str = "docs/growth.svg";
-const CHART_LINK: &str =
-    "![Puts and gets per second by clients, value size, keys and nodes](growth.svg)";
+const SUMMARY_CHART: &str = "docs/summary.svg";
+const GROWTH_CHART: &str = "docs/growth.svg";
 
 pub(crate) struct Report<'a> {
     options: &'a Options,
@@ -103,8 +102,8 @@ impl Report<'_> {
         for (name, text) in self.sections() {
             replace(PAGE, &name, &text)?;
         }
-        replace(PAGE, "chart", &format!("{CHART_LINK}\n"))?;
-        chart::draw(&self.rows, &in_repository(CHART))
+        chart::draw_summary(&self.rows, &in_repository(SUMMARY_CHART))?;
+        chart::draw_growth(&self.rows, &in_repository(GROWTH_CHART))
     }
 
     fn caption(&self) -> String {

@@ -71,6 +71,13 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
+    pub(crate) fn more_is_better(self) -> bool {
+        match self {
+            Unit::PerSecond => true,
+            Unit::Us | Unit::Ms | Unit::Bytes | Unit::Mib => false,
+        }
+    }
+
     pub(crate) fn show(self, value: f64) -> String {
         match self {
             Unit::PerSecond => number(value) + "/s",
@@ -99,7 +106,7 @@ pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
-    /// The row's place in the chart, if it is drawn there.
+    /// The row's place in the chart of growth, if it is drawn there.
     pub(crate) place: Option<ChartPlace>,
     pub(crate) samples: Vec<(Store, f64)>,
 }
@@ -138,11 +145,11 @@ impl Row {
     /// Returns the factor by which `ours` is worse than `theirs`, as text, or `None` if it is not
     /// clearly worse. The text is empty if `ours` should have a result but has none.
     fn loss(&self, ours: Store, theirs: Store) -> Option<String> {
-        let factor = match (self.median(ours), self.median(theirs)?, self.unit) {
-            (None, ..) => return self.section.excludes(ours).is_none().then(String::new),
-            (Some(ours), theirs, Unit::PerSecond) => theirs / ours,
-            (Some(ours), theirs, Unit::Us | Unit::Ms | Unit::Bytes | Unit::Mib) => ours / theirs,
+        let theirs = self.median(theirs)?;
+        let Some(ours) = self.median(ours) else {
+            return self.section.excludes(ours).is_none().then(String::new);
         };
+        let factor = if self.unit.more_is_better() { theirs / ours } else { ours / theirs };
         (factor >= LOSS_FACTOR_MIN).then(|| format!("{factor:.1}"))
     }
 }
@@ -158,7 +165,9 @@ pub(crate) fn table<'a>(
     if lines.is_empty() { lines } else { head(&names) + &lines }
 }
 
-/// Returns a Markdown table of the rows in which `ours` is worse than `theirs`.
+/// Returns a sentence that counts the rows in which `ours` is worse than `theirs`, and a Markdown
+/// table of them. Redis is ahead in most rows, so for Redis there is no table, which would only
+/// repeat the others.
 pub(crate) fn losses(rows: &[Row], ours: Store, theirs: Store) -> String {
     let lines = Vec::from_iter(rows.iter().filter_map(|row| {
         Some(line(&row.name, [row.cell(ours), row.cell(theirs), row.loss(ours, theirs)?]))
@@ -166,12 +175,13 @@ pub(crate) fn losses(rows: &[Row], ours: Store, theirs: Store) -> String {
     let compared = rows
         .iter()
         .filter(|row| row.section.excludes(ours).is_none() && row.median(theirs).is_some());
+    let has_table = theirs != Store::Redis && !lines.is_empty();
     let ours = ours.name();
     let theirs = theirs.name();
     let lost = lines.len();
     let all = compared.count();
     let mut text = format!("**{ours} is behind {theirs}** in {lost} of {all} measurements.\n");
-    if lost > 0 {
+    if has_table {
         text += &format!("\n{}{}", head(&[ours, theirs, "factor"]), lines.concat());
     }
     text
