@@ -264,9 +264,9 @@ impl State {
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }
 
-    /// Returns whether an operation uses a lease of another user, by an id that a client has
-    /// chosen. Such an id can get a new owner after the leader has authorized the write.
-    /// Likewise, a lease without an owner can get the keys of another user.
+    /// Returns whether an operation uses a lease that has become foreign to the user since the
+    /// leader authorized the write. A lease without an owner can get the keys of another user, and
+    /// an id that a client has chosen can get a new owner.
     fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
         let is_renewal = matches!(op.op(), Op::Lease(wire::LeaseOp::Keep { .. }));
         let checks_keys = wire::LEVEL_0_4 <= self.level.level && !is_renewal;
@@ -274,10 +274,9 @@ impl State {
             self.users.get(user).is_none_or(|user| self.keyspace.outside_of(lease, user).is_some())
         };
         let is_foreign = |lease: wire::LeaseId| {
-            let holder = self.keyspace.leases.holder(lease).filter(|_| lease.position().is_none());
-            holder.is_some_and(|holder| match &*holder.user {
+            self.keyspace.leases.holder(lease).is_some_and(|holder| match &*holder.user {
                 "" => checks_keys && has_foreign_keys(lease),
-                owner => owner != user,
+                owner => lease.position().is_none() && owner != user,
             })
         };
         !user.is_empty()
@@ -446,11 +445,25 @@ pub(crate) fn payload(entry: &[u8]) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use wire::OwnedOp;
     use wire::command::Announce;
+    use wire::{LeaseId, LeaseOp, OwnedOp, Role, SessionId, UserOp};
 
     use super::*;
     use crate::state::members::tests::{announce, three};
+
+    /// Encodes a command as an entry of the log.
+    fn entry(command: &Command<'_>) -> Vec<u8> {
+        let mut payload = Vec::new();
+        command.encode(&mut payload);
+        let header = EntryHeader {
+            term: raft::Term(1),
+            time_ms: 1,
+            wall_ms: 0,
+            payload_len: u32::try_from(payload.len()).unwrap(),
+            kind: EntryKind::Command,
+        };
+        [&header.encode()[..], &payload].concat()
+    }
 
     /// Asserts that an entry is half applied, and that each way to read the state refuses that.
     fn assert_reads_panic(state: &mut State) {
@@ -475,22 +488,12 @@ mod tests {
         let mut state = State::default();
         let mut apply = |seq: u64, op: Op<'_>| {
             let write_id = WriteId {
-                session: wire::SessionId(1),
+                session: SessionId(1),
                 birth_index: Index(1),
                 seq,
                 first_unanswered: seq,
             };
-            let mut payload = Vec::new();
-            wire::encode_write(&write_id, &op, &mut payload);
-            let payload_len = u32::try_from(payload.len()).unwrap();
-            let header = EntryHeader {
-                term: raft::Term(1),
-                time_ms: 1,
-                wall_ms: 0,
-                payload_len,
-                kind: EntryKind::Command,
-            };
-            let entry = [&header.encode()[..], &payload].concat();
+            let entry = entry(&Command::Write { write_id, op });
             let index = state.last_applied().index.next();
             let mut slices = 1;
             loop {
@@ -517,26 +520,41 @@ mod tests {
         assert_eq!((slices, deleted as usize, left), (3, COUNT, 1));
     }
 
+    /// The leader allows alice's revocation while bob's put is not applied yet. At level 5 the
+    /// outcome must be that of version 0.3.0, because such nodes apply the same entries.
+    #[test]
+    fn from_level_6_a_lease_from_before_the_users_is_not_revoked_with_another_users_key() {
+        for (level, key_stays) in [(wire::LEVEL_MIN, false), (wire::LEVEL_0_4, true)] {
+            let mut state = State::default();
+            state.level.level = level;
+            state.apply(Index(1), &entry(&Command::Expire)).unwrap();
+            let lease = LeaseId::granted_at(Index(2));
+            let grant = UserOp::Grant { name: "alice", role: Role::Write, prefix: b"a" };
+            for (user, op) in [
+                ("", Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })),
+                ("", Op::User(UserOp::Add { name: "alice" })),
+                ("", Op::User(grant)),
+                ("", Op::put_leased(b"b", b"of bob", lease.into())),
+                ("alice", Op::Lease(LeaseOp::Revoke { lease })),
+            ] {
+                let index = state.last_applied().index.next();
+                let session = SessionId(index.0.into());
+                let write_id =
+                    WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
+                let command = Command::WriteBy { author: Author { user, host: "" }, write_id, op };
+                state.keyspace.work.allow(100 * CHANGE_WORK);
+                state.apply(index, &entry(&command)).unwrap().expect("a short entry");
+            }
+            state.apply(state.last_applied().index.next(), &entry(&Command::Expire)).unwrap();
+            assert_eq!(state.get(b"b").is_some(), key_stays, "level {level}");
+        }
+    }
+
     #[test]
     fn the_cluster_feature_level_rises_only_if_all_members_support_it_when_it_is_applied() {
         let mut state = State { members: three(), ..State::default() };
         let mut apply = |command: &Command<'_>| {
-            let mut payload = Vec::new();
-            command.encode(&mut payload);
-            let payload_len = u32::try_from(payload.len()).unwrap();
-            let header = EntryHeader {
-                term: raft::Term(1),
-                time_ms: 1,
-                wall_ms: 0,
-                payload_len,
-                kind: EntryKind::Command,
-            };
-            state
-                .apply(
-                    state.last_applied().index.next(),
-                    &[&header.encode()[..], &payload].concat(),
-                )
-                .unwrap();
+            state.apply(state.last_applied().index.next(), &entry(command)).unwrap();
             state.level().level
         };
         let announced =
