@@ -586,7 +586,9 @@ components:
       description: The seconds to wait.
       schema: {type: integer, minimum: 0}
     Kvraft-Position:
-      description: The position in the log at which the request took place.
+      description: >-
+        The position in the log at which the request took place. For the history and for the keys
+        of a lease, that of the last change of any key.
       required: true
       schema: {type: integer, minimum: 0}
     Kvraft-Oldest:

@@ -262,7 +262,7 @@ fn renew_certificates(site: &mut Site) {
     site.run(check);
     copy_to(site, 1, "certs/client-admin.pem");
     let for_archiver = "install -m 0640 -g kvnode certs/client-admin.pem /etc/kvnode/archive.pem";
-    follow(site, Place::Node(1), &format!("{for_archiver}; systemctl restart kvarchive"));
+    follow(site, Place::Node(1), for_archiver);
 }
 
 fn lose_all_and_restore(site: &mut Site) {
