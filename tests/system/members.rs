@@ -211,6 +211,7 @@ fn an_invalid_change_or_one_that_loses_the_quorum_is_refused_with_a_reason() {
     };
     for (ran, words) in [
         (join("n9", &cluster.path().join("n9")), "kvcli member add n9="),
+        (join("n9", &cluster.path().join("n9")), "this member may be behind"),
         (join("n9", &dir), "holds the data of n1"),
     ] {
         assert!(ran.code == 78 && ran.stderr.contains(words), "{ran}");

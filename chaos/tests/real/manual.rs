@@ -91,6 +91,19 @@ fn invalid_commands_are_refused_and_inject_no_fault() {
 }
 
 #[test]
+fn a_node_is_replaced_although_the_first_node_cannot_know_of_it() {
+    if lacks("a_node_is_replaced_although_the_first_node_cannot_know_of_it") {
+        return;
+    }
+    let up = Up::start(5);
+    up.inject("partition n1");
+    up.kvcli(&["--timeout", "60s", "put", "city", "Turin"]).expect_code(0);
+    up.inject("replace n3");
+    up.chaos(&["heal"]).expect_code(0);
+    up.wait_healthy();
+}
+
+#[test]
 fn a_fault_with_a_duration_heals_itself() {
     if lacks("a_fault_with_a_duration_heals_itself") {
         return;

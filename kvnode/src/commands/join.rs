@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tls::Socket;
 use wire::address::Address;
 use wire::limits::WELCOME_BODY_LEN_MAX;
-use wire::{DecodeError, Frame, FrameBuffer, Hello, Invitation};
+use wire::{DecodeError, Frame, FrameBuffer, Hello, Invitation, RefusedReason};
 
 use crate::exit::{Exit, Failure};
 
@@ -18,6 +18,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long a refused request to join is retried, because a member may learn of the new member a
 /// little later than the operator does.
 const LEARN_MAX: Duration = Duration::from_secs(1);
+
+/// The advice that follows a refusal which a lagging member would give by mistake.
+const IT_MAY_LAG: &str =
+    "\nIf you have already done that, this member may be behind: give --join the leader's address";
 
 /// Asks the members at these addresses until one gives an invitation: the cluster id, node id and
 /// member list with which the node `name` joins. With TLS the certificate of each member must
@@ -47,7 +51,11 @@ pub(crate) fn invitation(
                 }
                 Ok((Ok(invitation), _)) => return Ok(invitation),
                 Ok((Err(refused), _)) => {
-                    refusal = Some(format!("{member} refuses: {}", refused.message))
+                    let advice = match refused.reason {
+                        RefusedReason::NotAMember | RefusedReason::WrongDisk => IT_MAY_LAG,
+                        _ => "",
+                    };
+                    refusal = Some(format!("{member} refuses: {}{advice}", refused.message))
                 }
                 Err(error) => silent.push(format!("{member}: {error:#}")),
             }

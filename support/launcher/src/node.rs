@@ -90,10 +90,10 @@ impl Node {
         self.init_with(["--cluster", members])
     }
 
-    /// Returns the command `kvnode init` for a new member of a cluster that runs. `member` is the
-    /// address of another one.
-    pub fn join_command(&self, member: &str) -> Command {
-        self.init_with(["--join", member])
+    /// Returns the command `kvnode init` for a new member of a cluster that runs. `members` has
+    /// the addresses of one or more others, separated by commas.
+    pub fn join_command(&self, members: &str) -> Command {
+        self.init_with(["--join", members])
     }
 
     /// Returns the command `kvnode recover`, which makes this node the first member of a new

@@ -146,30 +146,19 @@ impl Local {
         Ok(())
     }
 
-    /// Replaces a node that is down by a new member with the same name and no data.
-    pub(super) fn replace(&mut self, at: usize, effect: &mut Effect) -> Result<(), Failure> {
-        let member = self.running()?;
-        self.rejoin(at, member, effect)
-    }
-
-    /// Returns the index of the first running node.
+    /// Replaces the stopped node `at` by a new member with the same name and no data.
     ///
     /// # Errors
     ///
-    /// `Exit::Inconclusive` if no node is running.
-    pub(super) fn running(&self) -> Result<usize, Failure> {
-        let running = self.nodes.iter().position(|node| node.state() == ProcessState::Running);
-        running.ok_or_else(|| Exit::Inconclusive.with_message("no node is running"))
-    }
-
-    /// Deletes the data directory of the stopped node `at`, and initialises it as a new member with
-    /// the same name. `member` is the running node through which it joins.
-    pub(super) fn rejoin(
-        &mut self,
-        at: usize,
-        member: usize,
-        effect: &mut Effect,
-    ) -> Result<(), Failure> {
+    /// `Exit::Inconclusive` if no node is running, and `Exit::Late` if the cluster does not change
+    /// its members in time.
+    pub(super) fn replace(&mut self, at: usize, effect: &mut Effect) -> Result<(), Failure> {
+        // The new member asks all running nodes, because one that lags has not heard of it yet.
+        let running = self.nodes.iter().filter(|node| node.state() == ProcessState::Running);
+        let members = Vec::from_iter(running.map(|node| node.peer_addr.as_str())).join(",");
+        if members.is_empty() {
+            return Err(Exit::Inconclusive.with_message("no node is running"));
+        }
         let name = self.nodes[at].name.clone();
         let dir = self.nodes[at].data_dir.clone();
         let cannot = |what| failure_of(&name, what);
@@ -197,8 +186,7 @@ impl Local {
         })?;
         effect.bytes_lost += size_of(&dir).map_err(cannot("read its directory"))?;
         std::fs::remove_dir_all(&dir).map_err(cannot("delete its directory"))?;
-        let member = &self.nodes[member].peer_addr;
-        self.nodes[at].join(&self.processes, &self.network.hosts()[at], member)
+        self.nodes[at].join(&self.processes, &self.network.hosts()[at], &members)
     }
 
     /// Kills a damaged node and undoes `damage`, by restoring its files or by making it a new

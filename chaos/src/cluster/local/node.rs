@@ -185,14 +185,14 @@ impl Node {
         })
     }
 
-    /// Runs `kvnode init --join` with the address of any member.
+    /// Runs `kvnode init --join` with the addresses of members, separated by commas.
     pub(super) fn join(
         &self,
         processes: &Processes,
         host: &Host,
-        member: &str,
+        members: &str,
     ) -> Result<(), Failure> {
-        self.run_to_end(processes, host, self.join_command(member))
+        self.run_to_end(processes, host, self.join_command(members))
     }
 
     /// Runs `kvnode recover` on the node's data directory.

@@ -26,7 +26,7 @@ impl Local {
         effect.down_ms += self.start_if_down(survivor)?;
         down.retain(|at| *at != survivor);
         for at in others {
-            self.rejoin(at, survivor, effect)?;
+            self.replace(at, effect)?;
             effect.down_ms += self.start_if_down(at)?;
             down.retain(|other| *other != at);
         }
