@@ -1,9 +1,10 @@
-//! The part of chaos that runs on the host of a deployed node, as `chaos internal agent`.
+//! The agent: the part of chaos that runs on the host of a deployed node, as
+//! `chaos internal agent`.
 //!
-//! The controller starts it with a command such as `ssh db1 sudo`, and sends it requests on its
-//! standard input, one line of JSON each. Names and addresses travel only in those lines, so no
-//! shell ever sees them. Both sides send an empty line every second, by which each notices that the
-//! other is gone.
+//! The *controller*, which is the `chaos` command that the user runs, starts the agent with a
+//! command such as `ssh db1 sudo`, and sends it requests on its standard input, one line of JSON
+//! each. Names and addresses travel only in those lines, so no shell ever sees them. Both sides
+//! send an empty line every second, by which each notices that the other is gone.
 //!
 //! An agent lives only as long as its connection. What must last longer belongs to the host: each
 //! fault has a file in /run/chaos, and a process that undoes the fault at its deadline.
@@ -27,14 +28,16 @@ use self::node::{Locator, NodeProcess};
 use crate::cluster::lock::Lock;
 use crate::exit::{Exit, Failure, Reply};
 
-/// The version of the requests and replies, which must be the same on both sides.
+/// The version of the protocol between `chaos` and its agents, which must be the same on both
+/// sides.
 pub(crate) const PROTOCOL: u32 = 1;
-/// The interval between two empty lines.
+/// The interval between the empty lines that the agent sends to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// How long the controller may be silent before the agent exits, and so gives up its claim.
+/// How long the agent waits for a line from the `chaos` that controls it before it exits. Exiting
+/// releases the lock of [`Request::Claim`].
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// The first line that the controller sends.
+/// The first message that `chaos` sends to an agent, which says what node the agent acts on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Greeting {
     pub(crate) protocol: u32,
@@ -45,30 +48,33 @@ pub(crate) struct Greeting {
     pub(crate) start: Vec<String>,
 }
 
-/// A request to an agent. Each variant names the type of its reply, if that has a value.
+/// A request from `chaos` to its agent on the host of a deployed node. The comment of each variant
+/// ends with the type of the reply, if that has a value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// Become the only controller that may inject faults into this node.
+    /// Lock this node, so that no other `chaos` command can inject faults into it.
     Claim,
-    /// Give up that claim.
+    /// Release the lock that `Claim` has taken.
     Release,
     /// Describe the node's process and faults: [`Inspection`].
     Inspect,
-    /// List the addresses from which clients are connected to the node: `Vec<SocketAddr>`.
+    /// List the addresses from which clients are connected to the node, or `None` if it is not
+    /// running: `Option<Vec<SocketAddr>>`.
     Clients,
     /// Find the routes to these addresses, each `HOST:PORT`: `Vec<Vec<Route>>`.
     Routes(Vec<String>),
-    /// Make this host's part of a fault: [`Report`].
+    /// Inject a fault on this host, which undoes it by itself at the deadline: [`Report`].
     Begin(Part),
-    /// Undo the part with this token, unless it is over: `Option<Report>`.
+    /// Undo the fault that `token` identifies on this host, unless it is over: `Option<Report>`,
+    /// which is `None` if the host knows no such fault.
     End { token: u64 },
-    /// Note that the healing of that part has been verified. Its report is kept for the command
-    /// that has injected the fault, unless that command sets `forget`.
+    /// Mark the fault that `token` identifies as verified to be healed. With `forget`, also delete
+    /// its record, which is otherwise kept for the command that has injected the fault.
     Close { token: u64, forget: bool },
 }
 
-/// The state of a node on its host.
+/// The reply to [`Request::Inspect`]: a node's process, if it is running, and its faults.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Inspection {
     pub(crate) process: Option<NodeProcess>,
@@ -76,8 +82,8 @@ pub(crate) struct Inspection {
     pub(crate) faults: Vec<Report>,
 }
 
-/// An address to which a name resolves on a host, and the address from which that host connects to
-/// it.
+/// An IP address to which a name resolves on the agent's host (`to`), and the source address from
+/// which that host connects to it (`from`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Route {
     pub(crate) to: IpAddr,
@@ -90,7 +96,8 @@ struct Agent {
     claim: Option<Lock>,
 }
 
-/// Answers the requests on standard input until the controller is gone.
+/// Runs the agent: answers the requests on standard input until that is closed, or stays silent for
+/// `SILENCE_MAX`.
 pub(crate) fn serve() -> Result<Exit, Failure> {
     // A login script may have printed half a line.
     writeln!(io::stdout())?;

@@ -1,4 +1,4 @@
-//! A cluster of real nodes, and the faults in it.
+//! A cluster of real node processes, into which faults are injected.
 //!
 //! ```text
 //! let mut cluster = Cluster::start(options, None)?;    // or Cluster::attach
@@ -8,9 +8,10 @@
 //! let healed = cluster.heal(injected.id)?;
 //! ```
 //!
-//! A [`Cluster`] chooses the targets of a fault, keeps the list of active faults, and knows which
-//! hosts still reach each other. Only the way to reach a host differs between a cluster that chaos
-//! has started and one that somebody has deployed, and that is behind the trait [`Hosts`].
+//! A [`Cluster`] chooses the nodes and links that a fault hits, keeps the list of active faults,
+//! and knows which hosts can still reach each other. It works the same for a *local* cluster, which
+//! chaos has started itself, and for a *deployed* one, which runs independently of chaos. The trait
+//! [`Hosts`] hides how their hosts are reached.
 
 pub(crate) mod active; // active faults
 pub(crate) mod conditions; // what the active faults leave of the cluster
@@ -47,7 +48,7 @@ pub(crate) struct Cluster {
     hosts: AnyHosts,
     layout: Layout,
     monitor: Monitor,
-    /// Whether faults are refused that would leave clients without a majority.
+    /// Whether to refuse faults that would leave clients without a majority.
     keeps_majority: bool,
     active: Vec<ActiveFault>,
     connectivity: Vec<Connectivity>,
@@ -56,30 +57,32 @@ pub(crate) struct Cluster {
     random: Rng,
 }
 
-/// The machines of a cluster, on which faults are made and undone. A fault is known by its number.
+/// Applies and undoes faults on the hosts of a local or deployed cluster. The parameter `id` of its
+/// methods is the number of a fault.
 trait Hosts {
     /// Fails if these hosts do not support the fault.
     fn check(&self, fault: &Fault) -> Result<(), Failure>;
 
-    /// Makes the change of a fault. After an error, `end` undoes the part that was made.
+    /// Applies a fault to the hosts. After an error, `end` undoes whatever was already applied.
     fn begin(&mut self, order: &Order<'_>) -> Result<(), Failure>;
 
-    /// Returns whether the fault has left anything to undo, which a restart has not.
+    /// Returns whether anything of fault `id` remains to be undone. Nothing remains of an
+    /// instantaneous fault, such as a restart.
     fn is_in_force(&self, id: u64) -> bool;
 
-    /// Returns whether the fault affects the processes or files of this host.
+    /// Returns whether fault `id` affects the processes or files of `host`.
     fn holds(&self, id: u64, host: usize) -> bool;
 
-    /// Returns the fault's effect so far.
+    /// Returns what fault `id` has measurably done so far, such as packets dropped or nodes killed.
     fn effect(&mut self, id: u64) -> Result<Effect, Failure>;
 
-    /// Undoes the fault, and returns its whole effect. After an error it can be called again.
+    /// Undoes fault `id`, and returns its total effect. After an error, the call can be repeated.
     fn end(&mut self, id: u64) -> Result<Effect, Failure>;
 
-    /// Does the work that is due, and notices nodes or hosts that have gone.
+    /// Does the periodic work: drives crash loops, and notices exited nodes and lost hosts.
     fn turn(&mut self) -> Result<(), Failure>;
 
-    /// Fails with `Exit::Late` if a node has exited without a fault.
+    /// Fails with `Exit::Late` if a node has exited although no fault has killed it.
     fn check_running(&mut self) -> Result<(), Failure>;
 
     /// Describes the process of each node.
@@ -107,7 +110,7 @@ impl AnyHosts {
     }
 }
 
-/// A fault as the hosts get it.
+/// The instruction to apply a fault, as it is passed to [`Hosts::begin`].
 struct Order<'a> {
     id: u64,
     /// The fault as it was requested, such as `pause leader`.
@@ -122,7 +125,7 @@ struct Order<'a> {
 pub(crate) struct NodeState {
     /// One word for the state of the process, such as `running` or `paused`.
     pub(crate) process: String,
-    /// How the process has exited, if it did so without a fault.
+    /// The exit status in words, if the process has exited although no fault has killed it.
     ended: Option<String>,
     pid: Option<u32>,
     address: String,
@@ -139,9 +142,9 @@ pub(crate) struct Converged {
 }
 
 impl Cluster {
-    /// Moves this process into namespaces of its own, and starts a cluster there, which ends with
-    /// this process. Nodes may still be electing when this returns. Without a `system` they are
-    /// kvraft's.
+    /// Moves this process into new Linux namespaces, and starts a local cluster there, which ends
+    /// with this process. Nodes may still be electing a leader when this returns. `system`
+    /// describes another system to test; with `None` the nodes run `kvnode`.
     ///
     /// It must be called while the process has one thread.
     ///
@@ -162,8 +165,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Takes charge of a deployed cluster, and of the faults that its hosts have. Unless
-    /// `allows_outage` is set, it refuses faults that would take the majority away.
+    /// Creates a `Cluster` for a deployed cluster, and adopts the faults that are already active on
+    /// its hosts. Unless `allows_outage` is set, faults that would leave no majority are refused.
     pub(crate) fn attach(mut deployed: Deployed, allows_outage: bool, seed: u64) -> Cluster {
         let layout = deployed.layout();
         let monitor = deployed.monitor();
@@ -194,12 +197,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the hosts of a cluster that chaos has started.
+    /// Returns the hosts of a cluster that chaos has started, or `None` for a deployed cluster.
     pub(crate) fn local(&self) -> Option<&Local> {
         if let AnyHosts::Local(local) = &self.hosts { Some(local) } else { None }
     }
 
-    /// Returns the hosts of a deployed cluster.
+    /// Returns the hosts of a deployed cluster, or `None` if chaos has started the cluster.
     pub(crate) fn deployed(&mut self) -> Option<&mut Deployed> {
         if let AnyHosts::Deployed(deployed) = &mut self.hosts { Some(deployed) } else { None }
     }
@@ -212,12 +215,13 @@ impl Cluster {
         &self.monitor
     }
 
-    /// Returns the mechanism of network faults.
+    /// Returns the backend that implements network faults: TUN devices or iptables.
     pub(crate) fn backend(&self) -> Backend {
         self.local().map_or(Backend::Iptables, |local| local.network().backend())
     }
 
-    /// Returns every change of connectivity since the cluster started, the oldest first.
+    /// Returns the record of which hosts could reach which nodes at each time, the oldest entry
+    /// first. Entries are added when faults begin and end.
     pub(crate) fn connectivity(&self) -> &[Connectivity] {
         &self.connectivity
     }
@@ -272,9 +276,9 @@ impl Cluster {
         })
     }
 
-    /// Waits until all nodes have applied what is committed now, and then compares their digests.
-    /// Other clients may go on writing to a deployed cluster, so there only those nodes are
-    /// compared that happen to be at the same position.
+    /// Waits until all nodes have caught up with the leader, and then compares their digests. On a
+    /// deployed cluster other clients may keep writing, so only nodes that happen to be at the same
+    /// position are compared.
     ///
     /// # Errors
     ///

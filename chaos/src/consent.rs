@@ -1,4 +1,4 @@
-//! The user's consent to what chaos is about to do to a deployed cluster.
+//! Asks for the user's consent before chaos acts on a deployed cluster.
 
 use std::io::{self, IsTerminal as _, Write as _};
 

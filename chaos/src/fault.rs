@@ -250,8 +250,8 @@ impl Fault {
         Err(why)
     }
 
-    /// Returns the results of aiming the fault under each possible leader, with several choices of
-    /// its random targets.
+    /// Resolves the fault to hosts and links `DRAWS` times for each possible leader, with different
+    /// random choices. Each item is one such result, or the reason why that attempt is impossible.
     pub(crate) fn sample_aims(&self, layout: &Layout) -> impl Iterator<Item = Result<Aim, String>> {
         let tries =
             (0..layout.voters).flat_map(|leader| (0..DRAWS).map(move |seed| (leader, seed)));
@@ -273,7 +273,8 @@ impl Fault {
         if nodes < needed { Err(format!("it needs at least {needed} nodes")) } else { Ok(()) }
     }
 
-    /// Fails if a process fault cannot hit these hosts in a cluster of this many nodes.
+    /// Fails if this is a process fault that cannot be applied to `hosts`, such as a kill of a
+    /// client's host. `nodes` is the number of nodes in the cluster.
     fn check_hosts(&self, hosts: &[usize], nodes: usize) -> Result<(), String> {
         let Fault::Process(fault, _) = self else { return Ok(()) };
         match fault {

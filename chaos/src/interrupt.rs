@@ -12,8 +12,9 @@ use crate::exit::{Exit, Failure};
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt(Arc<AtomicBool>);
 
-/// Keeps SIGHUP without effect if it is ignored, as under `nohup`. The handler of [`Interrupt`]
-/// would catch it otherwise. Call this before the first thread starts.
+/// Blocks SIGHUP if the process was started with it ignored, as under `nohup`. Otherwise the
+/// handler of [`Interrupt`] would catch it and end the run. Call this before the first thread
+/// starts.
 pub(crate) fn respect_nohup() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -42,7 +43,7 @@ impl Interrupt {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Fails with `Exit::Interrupted` if a signal has come during a run.
+    /// Fails with `Exit::Interrupted` if the process has received Ctrl-C or SIGTERM.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.is_requested() {
             return Err(Exit::Interrupted.with_message(

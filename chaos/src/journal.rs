@@ -32,7 +32,7 @@ pub(crate) enum Undo {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Line {
-    /// A change is about to be made.
+    /// Announces that the change `id` is about to be made, and says how to undo it.
     Begin { id: u64, undo: Undo },
     /// The change with this id needs no undoing any more.
     End { id: u64 },

@@ -1,4 +1,4 @@
-//! A process that need not be our child, as /proc shows it.
+//! Inspects and signals processes through `/proc` and their ids, so they need not be our children.
 
 use std::io;
 
@@ -8,10 +8,12 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, SysconfVar, sysconf};
 use serde::{Deserialize, Serialize};
 
-/// The index of `starttime` among the fields after the name: see proc_pid_stat(5).
+/// The index of `starttime` in `/proc/PID/stat`, counted from the first field after the process
+/// name: see proc_pid_stat(5).
 const START_TIME: usize = 19;
 
-/// One particular process. Its start time tells it from a later process with the same id.
+/// A process, identified by its id and its start time, so that a later process with the same id is
+/// not mistaken for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Process {
     pub(crate) pid: i32,
@@ -58,8 +60,8 @@ pub(crate) fn uptime_ms() -> u64 {
     u64::try_from(std::time::Duration::from(now).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns the fields after the name in /proc/PID/stat, of which there is at least one. The name is
-/// the text between the first and the last parenthesis.
+/// Returns the fields of `/proc/PID/stat` that follow the process name, at least one, or `None` if
+/// there is no such process. The name ends at the last closing parenthesis.
 fn stat(pid: i32) -> Option<Vec<String>> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     Some(stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned).collect())

@@ -100,7 +100,7 @@ struct Inputs {
     system: SystemArgs,
     kvnode: Option<PathBuf>,
     other_kvnode: Option<PathBuf>,
-    /// The file of the deployed cluster, if the run has not started its own.
+    /// The file given with `--cluster`, or `None` if the run started its own cluster.
     cluster: Option<PathBuf>,
 }
 
@@ -231,7 +231,7 @@ struct Setup {
     scenario: Scenario,
     seed: u64,
     steps: Vec<Step>,
-    /// The absolute path of the file of a deployed cluster.
+    /// The absolute path of the file given with `--cluster`, which describes a deployed cluster.
     cluster_file: Option<PathBuf>,
     /// The path of `kvnode`, or `None` if chaos starts none.
     kvnode: Option<PathBuf>,

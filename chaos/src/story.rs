@@ -1,4 +1,5 @@
-//! `chaos story`: plays short scripts in the simulator, and writes pages that show them.
+//! `chaos story`: runs scripted Raft scenarios (*stories*) in the simulator, and writes HTML pages
+//! that play them back.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use crate::exit::{Exit, Failure};
 use crate::report::html;
 use crate::run::artifacts::cannot_write;
 
-/// The name that stands for all stories.
+/// The argument of `chaos story` that selects all stories.
 const ALL: &str = "all";
 
 #[derive(clap::Args)]
@@ -53,7 +54,8 @@ pub(crate) fn story(StoryArgs { name, broken, out }: StoryArgs) -> Result<Exit, 
     Ok(Exit::Passed)
 }
 
-/// Writes all stories to `dir`, each with links to its neighbours. Returns the path of their index.
+/// Writes the HTML pages of all stories to `dir`, each with links to the previous and the next
+/// story. Returns the path of the index page.
 fn write_all(dir: &Path) -> Result<PathBuf, Failure> {
     std::fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
     for (place, story) in STORIES.iter().enumerate() {
@@ -72,7 +74,9 @@ fn file_name(story: &Story, broken: bool) -> String {
     format!("{}{}.html", story.name, if broken { "-broken" } else { "" })
 }
 
-/// Plays a story, and returns its page. Without `links`, the page refers to no other file.
+/// Runs a story in the simulator, and returns its HTML page. `broken` selects the variant that
+/// breaks an assumption of Raft. `links` has the previous and the next story; without it, the page
+/// refers to no other file.
 fn page(story: &Story, broken: bool, links: Option<&Value>) -> Result<String, Failure> {
     let name = story.name;
     let Played { playback, violated } = story.play(broken).map_err(|why| {

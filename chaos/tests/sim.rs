@@ -102,7 +102,7 @@ fn the_same_seeds_print_the_same_on_any_number_of_cores() {
 }
 
 #[test]
-fn the_documented_seed_has_a_leader_most_of_the_time_and_changes_it() {
+fn the_example_seed_in_the_docs_has_a_leader_most_of_the_time_and_a_leader_change() {
     let docs = include_str!("../../docs/testing/simulation.md");
     let example = docs.lines().find(|line| line.ends_with("# one seed, second by second")).unwrap();
     let args = Vec::from_iter(example.split_whitespace().skip(2).take_while(|word| *word != "#"));
@@ -113,7 +113,7 @@ fn the_documented_seed_has_a_leader_most_of_the_time_and_changes_it() {
 }
 
 #[test]
-fn the_report_of_a_seed_knows_the_leader_until_the_last_answer() {
+fn the_leaders_file_of_a_simulated_run_covers_the_time_up_to_the_last_answer() {
     let dir = tests::unique::directory();
     let args = ["--seed", "2", "--faults", "none", "--out", dir.path().to_str().unwrap()];
     assert_eq!(run(&args).code, Some(0));

@@ -19,19 +19,19 @@ fn open(dir: &Path, page: &str) -> Browser {
     Browser::open(&format!("file://{}", dir.join(page).display()), dir)
 }
 
-/// Returns the recording that is embedded in a page.
+/// Returns the playback data that a story's HTML page embeds as the constant `recording`.
 fn recording(page: &str) -> Value {
     let line = page.lines().find_map(|line| line.strip_prefix("const recording = ")).unwrap();
     line.trim_end_matches(';').parse().unwrap()
 }
 
-/// Returns the targets of all links in a page.
+/// Returns the `href` values of all links in an HTML page.
 fn links(page: &str) -> Vec<&str> {
     page.split("href=\"").skip(1).map(|rest| rest.split('"').next().unwrap()).collect()
 }
 
 #[test]
-fn all_stories_are_linked_have_short_captions_and_go_wrong_only_if_broken() {
+fn all_stories_are_linked_have_short_captions_and_show_errors_only_in_their_broken_variants() {
     let dir = unique::directory();
     let list = chaos(dir.path(), "story", 0);
     assert!(chaos(dir.path(), "story all", 0).ends_with("\nstories/index.html\n"));

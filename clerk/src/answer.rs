@@ -166,12 +166,13 @@ impl FromAnswer for Written {
     }
 }
 
-/// The outcome of a write, whatever it is, with the results of a transaction's reads.
+/// The reply to a write: its outcome, even an unsuccessful one, and what a transaction has read.
 #[derive(Debug)]
 pub struct WriteReply {
     /// The outcome and the position of the write.
     pub written: Written,
-    /// A page for each read, or `None` if there were no reads or their results are gone.
+    /// A page of keys for each read of the transaction. It is `None` if there were no reads, or if
+    /// the key history no longer has their results.
     pub reads: Option<Vec<RangePage>>,
 }
 

@@ -149,7 +149,7 @@ pub struct Core {
     /// The hash that tells this client's cluster apart from others with the same id, once it is
     /// known.
     pub(crate) origin: Option<u64>,
-    /// The number of connections on which a server has greeted this client.
+    /// The number of connections so far on which a server has answered this client's `Hello`.
     pub(crate) greeting_count: u64,
     servers: Servers,
     refresh: Refresh,

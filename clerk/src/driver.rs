@@ -357,19 +357,21 @@ impl Driver {
         self.transport.core(0).cluster_id()
     }
 
-    /// Returns the origin of that cluster (a hash that tells apart clusters with the same id), once
-    /// a node has named it.
+    /// Returns the cluster's origin (a hash that tells apart clusters with the same id), or `None`
+    /// if no node has reported it yet.
     pub fn origin(&self) -> Option<u64> {
         self.transport.core(0).origin
     }
 
-    /// Returns the number of connections on which a server has greeted this client. As long as it
-    /// stays the same, no answer comes from a process that was started meanwhile.
+    /// Returns the number of connections so far on which a server has answered this client's
+    /// `Hello`. If the number is the same before and after a request, the answer did not come from
+    /// a node that was started or restarted in between.
     pub fn greeting_count(&self) -> u64 {
         self.transport.core(0).greeting_count
     }
 
-    /// Returns the addresses that requests may try: the endpoints, and those of the members.
+    /// Returns the server addresses to which this client may send requests: the endpoints that it
+    /// was given, and the addresses of the members that it has learned.
     pub fn addresses(&self) -> Vec<String> {
         self.transport.core(0).addresses()
     }

@@ -86,7 +86,8 @@ impl Request {
         !self.query().is_some_and(|query| query.is_stale() || matches!(query, Query::Events(_)))
     }
 
-    /// Returns whether the request has the form of [`Query::later_page`].
+    /// Returns whether the request is a stale range read at a fixed position, which is how
+    /// [`Query::later_page`] asks for the pages of a list after the first.
     pub(crate) fn is_later_page(&self) -> bool {
         let Some(Query::Range { read, stale, .. }) = self.query() else { return false };
         *stale && matches!(read.at, wire::At::Position(_))

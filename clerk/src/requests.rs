@@ -92,7 +92,8 @@ pub fn base() -> TypedRequest<BackupPage> {
     TypedRequest::new(Request::Read(Query::Base))
 }
 
-/// Builds a request for a page of the log entries after `after`, or for the position alone.
+/// Builds a request for a page of the log entries after `after`. With `None`, the reply has the
+/// node's applied position, but no entries.
 pub fn log(after: Option<Index>) -> TypedRequest<LogPage> {
     TypedRequest::new(Request::Read(Query::Log { after }))
 }
@@ -102,7 +103,8 @@ pub fn txn(txn: &Txn<'_>) -> TypedRequest<Transacted> {
     TypedRequest::new(Request::Write(txn.into()))
 }
 
-/// Builds a write whose result has both its exact outcome and the reads of a transaction.
+/// Builds a write request whose result is a [`WriteReply`]: the outcome as the node reported it,
+/// even an unsuccessful one, and what a transaction has read.
 pub fn write_with_reads(op: OwnedOp) -> TypedRequest<WriteReply> {
     TypedRequest::new(Request::Write(op))
 }

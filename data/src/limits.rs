@@ -38,8 +38,8 @@ pub const HUGE_BATCH_LEN: u64 = 4 << 20;
 pub const PREPARE_LEAD: u64 = 8;
 /// Default size of the entry cache, in bytes. It holds entries until they are applied.
 pub const CACHE_BYTES_DEFAULT: usize = 16 << 20;
-/// The default limit of the log that a start keeps in memory between checking and applying it, in
-/// bytes. It is twice the default size of the log.
+/// The default for how many bytes of the log a starting node keeps in memory after checking them,
+/// so that it can apply them without a second read. It is twice the default size of the log.
 pub const REPLAY_BYTES_DEFAULT: u64 = 2 * LOG_BYTES_DEFAULT;
 /// Memory that an empty entry cache keeps, in bytes: enough for two batches of long values.
 pub const CACHE_KEPT_LEN: usize = 4 << 20;

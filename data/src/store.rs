@@ -58,8 +58,8 @@ pub struct Options {
     pub max_log_bytes: Option<u64>,
     /// Bytes of written entries kept in memory. Their buffer may be twice as long.
     pub cache_bytes: usize,
-    /// The bytes of the log after the snapshot that stay in memory from the start until they are
-    /// applied. The rest is read a second time.
+    /// The maximum number of log bytes that recovery keeps in memory until their entries are
+    /// applied. Entries beyond this limit are read from disk a second time.
     pub replay_bytes: u64,
 }
 
@@ -176,7 +176,8 @@ impl Store {
     }
 
     /// Opens a log like [`Store::open`], and passes the content of its snapshot to `loader`. If
-    /// `Recovered::snapshot` is `None`, whatever the loader has got was part of a damaged file.
+    /// `Recovered::snapshot` is `None`, any content that the loader received came from a damaged
+    /// file, and must be discarded.
     ///
     /// # Errors
     ///
@@ -955,8 +956,9 @@ impl Store {
         Ok(())
     }
 
-    /// Reads `len` bytes of a segment from the disk itself. Bytes that are lost become zeros, as
-    /// they do at the start: a cut that took only zeros has lost nothing.
+    /// Reads `len` bytes of a segment from disk, bypassing the replay cache. Missing or unreadable
+    /// bytes are returned as zeros, as in recovery, so a truncation that removed only zeros is
+    /// harmless.
     fn read_segment(
         &mut self,
         segment: SegmentName,

@@ -1,5 +1,6 @@
-//! What the names in a cluster's folder say: which positions and times can be restored, and which
-//! objects are needed for that. It does no I/O.
+//! The catalog of one cluster's archive. From the names of its objects (files) alone, it tells
+//! which positions and times can be restored, and which objects are needed for that. It does no
+//! I/O.
 
 mod coverage; // ranges of positions without a hole
 pub(crate) mod prune; // the objects that no kept time needs
@@ -13,11 +14,11 @@ use raft::Index;
 
 use crate::name::{BaseId, Cluster, KeyTag, Listed, LogName, Name, Object, PartName};
 
-/// The objects of one cluster, as a listing has found them.
+/// The objects (files) in one cluster's archive, as found by listing the directory or bucket.
 pub(crate) struct Catalog {
     pub(crate) cluster: Cluster,
-    /// The log objects, sorted by their first and then their last position. Those of several
-    /// archivers overlap.
+    /// The objects that hold log entries, sorted by their first and then their last position. Their
+    /// ranges overlap if several archivers have saved the same entries.
     pub(crate) log: Vec<Object<LogName>>,
     /// The bases that have all their parts, oldest first.
     pub(crate) bases: Vec<Base>,
@@ -27,17 +28,18 @@ pub(crate) struct Catalog {
     coverage: Coverage,
 }
 
-/// The parts of a base, sorted by their numbers.
+/// A base in the archive, with the objects (*parts*) into which it is split, sorted by number.
 pub(crate) struct Base {
     pub(crate) id: BaseId,
     pub(crate) parts: Vec<Object<PartName>>,
 }
 
-/// An object that does not fit its name.
+/// An object whose name is invalid or whose length does not match the checksum in its name, for
+/// example because it was truncated or renamed.
 #[derive(Clone)]
 pub(crate) struct Damaged {
     pub(crate) path: String,
-    /// The last position that its name claims.
+    /// The last log position that the object holds, according to its name.
     pub(crate) last: Index,
 }
 
@@ -55,7 +57,8 @@ impl Stretch {
 }
 
 impl Base {
-    /// Returns each part once. Two archivers may have begun the same base in the same millisecond.
+    /// Returns the base's parts without duplicate names. Duplicates occur if two archivers have
+    /// begun a base at the same position in the same millisecond.
     pub(crate) fn distinct_parts(&self) -> impl Iterator<Item = Object<PartName>> {
         self.parts.iter().copied().dedup_by(|one, other| one.name == other.name)
     }
@@ -97,30 +100,33 @@ impl Catalog {
         Catalog { cluster, log, bases, incomplete, damaged, coverage }
     }
 
-    /// Returns all objects that fit their names.
+    /// Returns all parts of bases and all log objects, except those in `damaged`.
     pub(crate) fn objects(&self) -> impl Iterator<Item = Object> {
         let parts = self.bases.iter().chain(&self.incomplete).flat_map(|base| &base.parts);
         parts.map(|part| Object::from(*part)).chain(self.log.iter().map(|log| Object::from(*log)))
     }
 
-    /// Returns the catalog of only those objects that are encrypted for `key`.
+    /// Returns a catalog of only those objects that are encrypted for the public keys which `key`
+    /// identifies.
     pub(crate) fn of_key(&self, key: KeyTag) -> Catalog {
         let objects = self.objects().filter(|object| object.name.key() == key);
         Catalog::new(self.cluster, objects.map(Listed::Intact))
     }
 
-    /// Returns the last position to which the log leads from `base` without a hole.
+    /// Returns the last position that can be restored from `base`: where the archived log after it
+    /// ends, or has its first hole.
     pub(crate) fn reach(&self, base: &Base) -> Index {
         self.reach_from(base.id.position)
     }
 
-    /// Returns the last position to which the log leads from `position` without a hole.
+    /// Returns the last position up to which the archive has every log entry after `position`. That
+    /// is `position` itself if the next entry is missing.
     pub(crate) fn reach_from(&self, position: Index) -> Index {
         self.coverage.reach(position)
     }
 
-    /// Returns the bases that are at or before `from`, and from which the log leads to `until`. The
-    /// newest comes first.
+    /// Returns the bases from which all positions from `from` to `until` can be restored, newest
+    /// first.
     pub(crate) fn bases_for(&self, from: Index, until: Index) -> impl Iterator<Item = &Base> {
         self.bases
             .iter()
@@ -137,15 +143,16 @@ impl Catalog {
         stretches.dedup_by(|earlier, later| earlier.last == later.last).collect()
     }
 
-    /// Returns the last position that the log is known to have reached, even if only a damaged
-    /// object says so.
+    /// Returns the highest position in the name of any log object or damaged object, or `None` if
+    /// there are no such objects.
     pub(crate) fn log_end(&self) -> Option<Index> {
         let intact = self.log.iter().map(|object| object.name.last);
         intact.chain(self.damaged.iter().map(|damaged| damaged.last)).max()
     }
 
-    /// Returns whether the log goes on somewhere after a stretch has ended. A new base that the log
-    /// has not reached yet is no such gap.
+    /// Returns whether the archived log continues beyond the first range of restorable positions,
+    /// which means that entries are missing in between. A new base that is merely ahead of the
+    /// archived log does not count as a gap.
     pub(crate) fn has_gap(&self) -> bool {
         self.stretches().first().is_some_and(|first| Some(first.last) < self.log_end())
     }

@@ -15,8 +15,8 @@ use crate::replayer::Reader;
 use crate::target::Target;
 use crate::time::shown;
 
-/// Lists the clusters that `source` selects. The one that was saved last comes last. Fails if there
-/// is none.
+/// Returns the catalog of each cluster in the archive that matches `--cluster`, with the most
+/// recently saved cluster last. Fails if none matches, or if the archive cannot be listed.
 fn catalogs(target: &Target, source: &Source) -> Result<Vec<Catalog>, Failure> {
     let clusters = target.clusters()?;
     let beginning = source.cluster.as_deref().unwrap_or_default();
@@ -41,16 +41,18 @@ fn catalogs(target: &Target, source: &Source) -> Result<Vec<Catalog>, Failure> {
     }
 }
 
-/// Returns the last time at which an archiver is known to have written to a cluster's folder. The
-/// time of a base is only a substitute, because no second clock has confirmed it.
+/// Returns when a cluster's archive was last written, according to the last log object that has a
+/// time. Without one it uses the time of the newest base, which is less reliable because it comes
+/// from the archiver's clock alone.
 fn last_saved_ms(catalog: &Catalog) -> Option<u64> {
     let of_log = catalog.log.iter().rev().find_map(|object| object.name.time_ms);
     let bases = catalog.bases.iter().chain(&catalog.incomplete);
     of_log.or(bases.map(|base| base.id.begun_ms).max())
 }
 
-/// Returns the only cluster for which `plan` succeeds, with that plan. If several fit, the user
-/// must choose, because the newest may be an empty cluster that was founded by mistake.
+/// Calls `plan` on each cluster's catalog, and returns the one catalog for which it succeeds, with
+/// the result. Fails if it succeeds for none or for several. In the latter case the user must
+/// choose, because the newest may be an empty cluster that was founded by mistake.
 fn choose<T>(
     catalogs: &[Catalog],
     plan: impl Fn(&Catalog) -> Result<T, String>,
@@ -86,14 +88,15 @@ fn several_clusters<'a>(catalogs: impl Iterator<Item = &'a Catalog>) -> Failure 
     Exit::Usage.with_message(message)
 }
 
-/// Says how the time of an option was understood. It may have been local, but all output is in UTC.
+/// Logs the time given with `option` in UTC, because the user may have given a local time while all
+/// output is in UTC. Does nothing unless `moment` is a time.
 fn say_time(option: &str, moment: Option<Moment>) {
     if let Some(Moment::WallMs(time_ms)) = moment {
         crate::log(format_args!("{option} is {}", shown(time_ms)));
     }
 }
 
-/// Warns of the objects that a successful replay could do without.
+/// Logs a warning if a successful replay has skipped objects that were missing or unreadable.
 fn warn_of_unusable(reader: &Reader<'_>) {
     if let Some(first) = reader.unusable.first() {
         crate::log(format_args!(
@@ -110,7 +113,7 @@ mod tests {
     use crate::catalog::tests::{base, catalog, log};
 
     #[test]
-    fn a_base_from_a_wrong_clock_does_not_make_its_cluster_the_newest() {
+    fn the_last_saved_time_of_a_cluster_comes_from_a_base_only_if_no_log_object_has_a_time() {
         let wrong = base(5, 9999);
         assert_eq!(last_saved_ms(&catalog(&[wrong, log(5, 9, 20)])), Some(20_000));
         assert_eq!(last_saved_ms(&catalog(&[wrong, log(5, 9, None)])), Some(9_999_000));

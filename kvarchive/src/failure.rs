@@ -8,7 +8,7 @@ pub(crate) enum Exit {
     /// The archive cannot give what was asked for, is too old, or is damaged.
     No = 1,
     Usage = 2,
-    /// The target cannot be reached, read or written. A retry may help.
+    /// The archive's directory or bucket cannot be reached, read or written. A retry may help.
     Target = 3,
     /// The cluster refuses this archiver, or is not the cluster that it has followed so far.
     Refused = 5,
@@ -16,7 +16,8 @@ pub(crate) enum Exit {
     Gap = 7,
     /// An operation on this machine has failed: `EX_IOERR` of sysexits.h.
     Local = 74,
-    /// The reader of the output has gone, as if SIGPIPE had killed the process.
+    /// Standard output is a pipe that its reader has closed. A shell reports the same code for a
+    /// process that SIGPIPE has killed.
     ClosedPipe = 141,
 }
 

@@ -1,5 +1,5 @@
-//! Checks that must pass whatever a target holds. The fuzz target `archive` in `tests/fuzz` runs
-//! them, and so does a property test.
+//! Checks that must pass whatever names and bytes the objects of an archive have. The fuzz target
+//! `archive` in `tests/fuzz` runs them, and so does a property test.
 //!
 //! Checksums would stop nearly all random bytes at once, so most checks add the right ones first.
 
@@ -16,7 +16,8 @@ use crate::object::{self, Content};
 const CLUSTER: Cluster = Cluster { id: ClusterId(1), origin: 2 };
 const KEY: KeyTag = KeyTag::UNENCRYPTED;
 
-/// Runs one of the checks, which the first byte chooses, on the other bytes.
+/// Runs one of four checks on arbitrary input, as an object's path, a listing of objects, a log
+/// object or a base. The first byte chooses the check, and the rest is its input.
 ///
 /// # Panics
 ///
@@ -31,7 +32,8 @@ pub fn check(bytes: &[u8]) {
     }
 }
 
-/// Checks that a name which can be parsed can also be written, and is then parsed in the same way.
+/// Checks that if `bytes` parse as an object's name, formatting and parsing that name gives it
+/// back.
 fn check_path(bytes: &[u8]) {
     let Some(name) = str::from_utf8(bytes).ok().and_then(Name::parse) else { return };
     let object = Object { name, len: 1 };
@@ -42,8 +44,9 @@ fn check_path(bytes: &[u8]) {
     }
 }
 
-/// Checks that the log leads to every time that a listing promises, and that pruning keeps the
-/// newest position.
+/// Turns `bytes` into a listing of objects. Checks for a few times that each one which the timeline
+/// accepts has a base and a log to restore it from, and that pruning up to it keeps the newest
+/// restorable position.
 fn check_listing(bytes: &[u8]) {
     let objects = Vec::from_iter(bytes.as_chunks().0.iter().map(object_of));
     let catalog_of =
@@ -76,8 +79,8 @@ fn object_of(&[kind, position, count, time_s]: &[u8; 4]) -> Object {
     Object { name, len: 1 }
 }
 
-/// Checks that an object opens only with as many whole entries as its name says. The bytes are
-/// tried both as the object and as its payload.
+/// Checks that a log object can be opened only if it holds as many complete entries as its name
+/// says. `bytes` are tried both as the stored object and as the payload of a well-formed one.
 fn check_log_object(bytes: &[u8]) {
     let log = LogName { after: Index(1), last: Index(3), time_ms: None, fingerprint: 0, key: KEY };
     let name = Name::Log(log);
@@ -113,7 +116,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_in_a_target_pass_the_checks(bytes: Vec<u8>) {
+        fn random_bytes_as_object_names_or_contents_pass_the_archives_fuzz_checks(bytes: Vec<u8>) {
             super::check(&bytes);
         }
     }

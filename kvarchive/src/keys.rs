@@ -1,4 +1,5 @@
-//! The keys of the encryption. They are those of the tool `age`, which can open any object.
+//! Encrypts and decrypts an archive's objects. Keys and objects have the formats of the tool `age`,
+//! so it can decrypt them too.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -28,21 +29,23 @@ impl PublicKey {
 impl FromStr for PublicKey {
     type Err = std::convert::Infallible;
 
-    /// Accepts any text, because clap would print one that it refuses, and that may be a private
-    /// key. [`Encryption::new`] checks it.
+    /// Accepts any text as a public key, and leaves the check to [`Encryption::new`]. If it failed
+    /// here, clap would print the text, which may be a private key given by mistake.
     fn from_str(text: &str) -> Result<PublicKey, Self::Err> {
         Ok(PublicKey(text.trim().to_owned()))
     }
 }
 
-/// How an archiver encrypts its objects. Without keys it leaves them as they are.
+/// The public keys for which an archiver encrypts its objects. With none, the objects stay
+/// unencrypted.
 pub(crate) struct Encryption {
     recipients: Vec<Box<dyn age::Recipient + Send + Sync>>,
     pub(crate) tag: KeyTag,
 }
 
 impl Encryption {
-    /// Prepares the encryption for each of `keys`. Fails if one is invalid.
+    /// Prepares to encrypt so that the private key of any one of `keys` can decrypt. Fails if a key
+    /// is invalid, or if age refuses the combination.
     pub(crate) fn new(keys: &[PublicKey]) -> Result<Encryption, Failure> {
         let recipients = keys.iter().map(PublicKey::recipient).collect::<Option<Vec<_>>>();
         let recipients = recipients.ok_or_else(|| {
@@ -76,7 +79,7 @@ impl Encryption {
     }
 }
 
-/// The private keys with which a reader opens objects.
+/// The private keys from `--key-file`, with which the archive's objects are decrypted.
 pub(crate) struct PrivateKeys(Vec<Box<dyn age::Identity + Send + Sync>>);
 
 /// Why an object cannot be decrypted.
@@ -87,7 +90,7 @@ pub(crate) enum DecryptError {
 }
 
 impl PrivateKeys {
-    /// Reads the keys in `files`. Fails if one cannot be read, or holds anything else.
+    /// Reads the private keys in `files`. Fails if a file cannot be read or is not an age key file.
     pub(crate) fn read(files: &[PathBuf]) -> Result<PrivateKeys, Failure> {
         let mut keys = Vec::new();
         for file in files {
@@ -104,7 +107,8 @@ impl PrivateKeys {
         Ok(PrivateKeys(keys))
     }
 
-    /// Returns a reader of an object's plain bytes. It fails at the first part that was altered.
+    /// Returns a reader that decrypts the object `sealed`. Fails if no key matches or the header is
+    /// damaged. Later damage shows as an error of the reader.
     pub(crate) fn decrypt<'a>(
         &self,
         sealed: &'a [u8],

@@ -1,4 +1,4 @@
-//! `kvarchive`: continuous backup, as a program. All of it is in the library.
+//! The program `kvarchive`, which backs up a cluster continuously. Its code is in the library.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,5 +1,5 @@
-//! The names of objects. They say all that planning, pruning and `status` need, so those never
-//! open an object.
+//! The names of the archive's objects (its files). A name holds all that is needed to plan a
+//! restore, to prune and to show `status`, so none of these has to open an object.
 //!
 //! ```text
 //! CLUSTER-ORIGIN/log/AFTER-LAST-TIME-FINGERPRINT-KEY-CHECK.gz.age
@@ -19,7 +19,7 @@ use raft::{ClusterId, Index};
 use crate::limits::OBJECT_LEN_MAX;
 use crate::time::timestamp;
 
-/// What stands in a name instead of a time that cannot be trusted.
+/// The word that replaces the time in a log object's name if that time cannot be trusted.
 const UNTIMED: &str = "untimed";
 
 /// The identity of a cluster, which names its folder. A cluster that is founded again with the same
@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     pub(crate) origin: u64,
 }
 
-/// A checksum of the public keys for which an object is encrypted.
+/// A checksum of the public keys for which an object is encrypted, or 0 if it is unencrypted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct KeyTag(pub(crate) u32);
 
@@ -38,21 +38,22 @@ impl KeyTag {
     pub(crate) const UNENCRYPTED: KeyTag = KeyTag(0);
 }
 
-/// The name of an object with consecutive entries of the log, or with none.
+/// The name of a *log object*: a file of the archive with the log entries after `after` up to
+/// `last`. It holds no entries if the cluster was idle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct LogName {
     /// The position before the first entry.
     pub(crate) after: Index,
     pub(crate) last: Index,
-    /// A time at which the cluster had the state of `last`. `None`: a clock was wrong, so the times
-    /// of the entries cannot be trusted.
+    /// A wall-clock time at which the cluster was at position `last`. It is `None` if a clock was
+    /// wrong, so that the times of the entries cannot be trusted.
     pub(crate) time_ms: Option<u64>,
     /// A checksum of the header of the entry at `last`, or 0 if the archiver has not seen it.
     pub(crate) fingerprint: u32,
     pub(crate) key: KeyTag,
 }
 
-/// What all parts of one base have in common.
+/// The identity of a base, which is in the name of each of its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct BaseId {
     pub(crate) position: Index,
@@ -61,7 +62,7 @@ pub(crate) struct BaseId {
     pub(crate) key: KeyTag,
 }
 
-/// The name of an object with a part of a base.
+/// The name of one *part* of a base. A base is split into several objects to limit their size.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct PartName {
     pub(crate) base: BaseId,
@@ -76,18 +77,20 @@ pub(crate) enum Name {
     Part(PartName),
 }
 
-/// An object in the target. `N` is [`Name`], or the content of one of its variants.
+/// The name and stored size of an object: a file in the archive's directory or bucket. `N` is
+/// [`Name`], or [`LogName`] or [`PartName`] where the kind of object is known.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Object<N = Name> {
     pub(crate) name: N,
     pub(crate) len: u64,
 }
 
-/// What a listing has found in a cluster's folder.
+/// An object that was found by listing a cluster's folder, judged by its name and size alone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Listed {
     Intact(Object),
-    /// An object whose check does not fit its name or length, with the last position that it names.
+    /// An object whose name or size is invalid, or does not match the checksum in its name. `last`
+    /// is the last log position in that name.
     Damaged {
         path: String,
         last: Index,
@@ -120,7 +123,8 @@ impl Name {
         }
     }
 
-    /// Returns the object's path without its check and extension. The object also holds this text.
+    /// Returns the object's path without the final checksum and the extension. The same text is
+    /// stored inside the object, so that swapped contents are noticed.
     pub(crate) fn stem(&self, cluster: Cluster) -> String {
         let time = |ms| timestamp(ms).strftime("%Y%m%dT%H%M%S%.3fZ").to_string();
         let KeyTag(key) = self.key();
@@ -140,7 +144,8 @@ impl Name {
         }
     }
 
-    /// Parses the fields of a path below a cluster's folder, without checking them.
+    /// Parses a path relative to a cluster's folder, such as `log/...`, without verifying its
+    /// checksum. Returns `None` if it does not have the form of an object's name.
     pub(crate) fn parse(path: &str) -> Option<Name> {
         let (kind, file) = path.split_once('/')?;
         let position = |text: &str| text.parse().ok().map(Index);
@@ -171,7 +176,7 @@ impl Name {
 }
 
 impl Object {
-    /// Returns the object's path below the target.
+    /// Returns the object's path relative to the root of the archive.
     pub(crate) fn path(&self, cluster: Cluster) -> String {
         let stem = self.name.stem(cluster);
         let check = crc32c::crc32c(format!("{stem}-{}", self.len).as_bytes());
@@ -193,7 +198,8 @@ impl From<Object<PartName>> for Object {
 }
 
 impl Listed {
-    /// Interprets a path below the target. Returns `None` for a file that no archiver has named.
+    /// Classifies the file of `len` bytes at `path`, relative to the root of the archive, as an
+    /// intact or damaged object of `cluster`. Returns `None` if it is not named like an object.
     pub(crate) fn parse(cluster: Cluster, path: &str, len: u64) -> Option<Listed> {
         let (_folder, below) = path.split_once('/')?;
         let object = Object { name: Name::parse(below)?, len };
@@ -261,7 +267,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_other_path_passes_for_an_object(
+        fn a_random_path_that_resembles_an_objects_name_is_never_listed_as_intact(
             path in "c/(log|base)/([0-9a-fTZ.]{0,20}-){5}.{8}\\.gz",
         ) {
             prop_assert!(!matches!(Listed::parse(CLUSTER, &path, 1), Some(Listed::Intact(_))));

@@ -1,5 +1,5 @@
-//! The content of an object: one line of text and then the payload, compressed with gzip, and then
-//! usually encrypted with age.
+//! The format of the archive's objects (its files): one line of text and then the payload,
+//! compressed with gzip, and then usually encrypted with age.
 //!
 //! ```text
 //! kvarchive 1 STEM DIGEST
@@ -25,7 +25,7 @@ use crate::name::{Cluster, KeyTag, Name, Object};
 
 const FORMAT_VERSION: &str = "1";
 
-/// What an object holds.
+/// The content of an archive's object, neither compressed nor encrypted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Content {
     /// The digest of the cluster's state after the last entry, if it is known.
@@ -33,13 +33,13 @@ pub(crate) struct Content {
     pub(crate) payload: Vec<u8>,
 }
 
-/// An object that is ready to be uploaded.
+/// An object that is ready to be uploaded: compressed, and encrypted unless that was declined.
 pub(crate) struct Sealed {
     pub(crate) object: Object,
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Why an object cannot be used. The texts follow its path.
+/// Why an object of the archive cannot be used. Each message is worded to follow the object's path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("has disappeared")]
@@ -76,7 +76,8 @@ pub(crate) fn seal(
     Sealed { object: Object { name, len: bytes.len() as u64 }, bytes }
 }
 
-/// Decrypts, decompresses and checks the bytes that were found under `name`.
+/// Decrypts and decompresses the stored `bytes` of an object, and checks that they belong to `name`
+/// and `cluster`. It is the reverse of [`seal`].
 pub(crate) fn open(
     cluster: Cluster,
     name: Name,
@@ -124,7 +125,7 @@ pub(crate) struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Returns the entry with which `bytes` begin, or `None` if there is no whole one.
+    /// Returns the first log entry in `bytes`, or `None` if it is missing, truncated or malformed.
     pub(crate) fn first_of(bytes: &[u8]) -> Option<Entry<'_>> {
         let header = EntryHeader::decode(bytes).ok()?;
         let encoded = bytes.get(..ENTRY_HEADER_LEN + header.payload_len as usize)?;
@@ -132,7 +133,8 @@ impl Entry<'_> {
     }
 }
 
-/// Splits consecutive entries. Returns `None` if they are malformed.
+/// Splits `bytes` into the log entries that they encode. Returns `None` if one is truncated or
+/// malformed.
 pub(crate) fn entries(mut bytes: &[u8]) -> Option<Vec<Entry<'_>>> {
     let mut entries = Vec::new();
     while !bytes.is_empty() {
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_is_cut_or_altered_anywhere_gives_its_content_or_an_error() {
+    fn a_truncated_object_is_refused_and_one_with_a_flipped_bit_never_yields_wrong_content() {
         let content = Content { digest: Some(7), payload: b"some\nbytes".repeat(9) };
         let bytes = sealed(part(0), &content);
         assert_eq!(opened(CLUSTER, part(0), &bytes), Ok(content.clone()));

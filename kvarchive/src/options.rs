@@ -176,7 +176,8 @@ pub(crate) struct KeygenArgs {
     pub(crate) file: PathBuf,
 }
 
-/// A moment in the life of a cluster.
+/// The moment that `--at`, `--since` or `--until` names: the end of the archive, a log position, or
+/// a wall-clock time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Moment {
     Latest,
@@ -184,7 +185,8 @@ pub(crate) enum Moment {
     WallMs(u64),
 }
 
-/// Refuses a target that would be taken for a directory, but is probably a mistyped URL.
+/// Parses the argument that names the archive's directory or bucket. Refuses an empty text, and one
+/// that looks like a URL but does not begin with `s3://`.
 fn target(text: &str) -> Result<String, &'static str> {
     let first_name = text.split('/').next().unwrap_or_default();
     if text.is_empty() || first_name.contains(':') && !text.starts_with("s3://") {

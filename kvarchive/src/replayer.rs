@@ -1,4 +1,4 @@
-//! Loads a base from the target, and applies the archived log to it.
+//! Rebuilds a cluster's state from its archive: loads a base, and applies the archived log to it.
 //!
 //! It reads every object in the range, also where those of several archivers overlap, and checks
 //! that they agree. An object that cannot be used is skipped, and matters only if no other has its
@@ -19,7 +19,8 @@ use crate::name::{Cluster, Name, Object};
 use crate::object::{self, Content, Entry, Fault};
 use crate::target::{Downloaded, Downloads, Target};
 
-/// Opens the objects of one cluster, and remembers those that cannot be used.
+/// Downloads and decodes the objects of one cluster's archive, and remembers those that cannot be
+/// used.
 pub(crate) struct Reader<'a> {
     target: &'a Target,
     keys: &'a PrivateKeys,
@@ -28,7 +29,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) progress: Progress,
 }
 
-/// An object that cannot be used.
+/// An object of the archive that has disappeared or cannot be decoded, with the reason.
 #[derive(Clone, Copy)]
 pub(crate) struct Unusable {
     pub(crate) object: Object,
@@ -68,8 +69,9 @@ impl<'a> Reader<'a> {
             .with_message(format!("no base can be used for position {}: {why}", goal.from.0)))
     }
 
-    /// Loads a base, or returns `None` if one of its parts cannot be used. Fails if the target
-    /// does, or if the parts are intact but this program cannot use what they hold.
+    /// Downloads a base and loads its state. Returns `None` if one of its parts is missing or
+    /// cannot be decoded. Fails if a download does, or if the parts are intact but this program
+    /// cannot use what they hold.
     pub(crate) fn load(&mut self, base: &Base) -> Result<Option<Replay>, Failure> {
         let unusable_before = self.unusable.len();
         let transfer =
@@ -90,7 +92,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Starts to apply the log to a base that was loaded. The replay can go as far as `until`.
+    /// Returns a replayer that can apply the archived log to `replay`, the state of a loaded base,
+    /// up to position `until`.
     pub(crate) fn replay_from(&mut self, replay: Replay, until: Index) -> Replayer<'_, 'a> {
         let start = replay.position();
         let transfer = self.transfer_log(start, until);
@@ -108,7 +111,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Prepares the download of the log objects that lead from `start` to `until`.
+    /// Prepares the download of the log objects that cover the positions from `start` to `until`.
     fn transfer_log(&self, start: Index, until: Index) -> Transfer<'a> {
         let in_range = self.catalog.log.iter().filter(|object| {
             start <= object.name.last && (object.name.after < until || object.name.last == until)
@@ -155,12 +158,12 @@ enum Opened {
     End,
 }
 
-/// The parts of a base, read as one file.
+/// A reader that downloads the parts of a base, and yields their payloads as one stream.
 struct Parts<'r, 'a> {
     reader: &'r mut Reader<'a>,
     transfer: Transfer<'a>,
     part: io::Cursor<Vec<u8>>,
-    /// The failure of the target, if that has ended the file.
+    /// The error of a failed download, if one has ended the stream.
     failure: Option<Failure>,
 }
 
@@ -181,22 +184,24 @@ impl Read for Parts<'_, '_> {
     }
 }
 
-/// A replay in progress.
+/// A replay in progress, which applies archived log entries to a base and checks the resulting
+/// state against the cluster's digests.
 pub(crate) struct Replayer<'r, 'a> {
     pub(crate) reader: &'r mut Reader<'a>,
     /// The number of unusable objects that the reader had met before this replay.
     unusable_before: usize,
     transfer: Transfer<'a>,
     pub(crate) replay: Replay,
-    /// The object that is being applied.
+    /// The content of the log object whose entries are being applied.
     current: Content,
-    /// The offset of the next entry in its payload.
+    /// The offset of the next entry to apply in `current.payload`.
     offset: usize,
-    /// The checksums of the last applied entries, as far back as later objects can overlap them.
+    /// The checksums of the most recently applied entries. They show whether a later object that
+    /// repeats these entries agrees with them.
     checksums: VecDeque<u32>,
     /// The time of the last applied entry, if there is one.
     pub(crate) wall_ms: Option<u64>,
-    /// The number of digests that were compared.
+    /// The number of archived digests with which the replayed state has been compared.
     pub(crate) digest_count: u64,
     /// The position of the last digest that was compared, or else that of the base.
     pub(crate) checked: Index,
@@ -221,8 +226,8 @@ impl Replayer<'_, '_> {
         Ok(())
     }
 
-    /// Applies entries until `until` or the first that is missing, and reads the objects that only
-    /// repeat entries up to there.
+    /// Applies entries up to position `until`. Unlike [`Replayer::advance`], it stops without an
+    /// error if an entry is missing.
     pub(crate) fn advance_while_possible(&mut self, until: Index) -> Result<(), Failure> {
         while self.replay.position() < until && self.peek()?.is_some() {
             self.apply()?;
@@ -230,8 +235,9 @@ impl Replayer<'_, '_> {
         Ok(())
     }
 
-    /// Applies entries until a digest has confirmed the present state, or until one is missing.
-    /// Only the end of an object has a digest, and only if its archiver had caught up.
+    /// Verifies the current state by replaying on to the next archived digest, unless one has
+    /// already confirmed it. Stops without an error if an entry is missing first. Only the end of a
+    /// log object has a digest, and only if its archiver had caught up with the cluster.
     pub(crate) fn advance_to_digest(&mut self) -> Result<(), Failure> {
         let start = self.replay.position();
         self.transfer = self.reader.transfer_log(start, self.reader.catalog.reach_from(start));
@@ -264,8 +270,9 @@ impl Replayer<'_, '_> {
         }
     }
 
-    /// Makes an object the current one if it continues the replay. Compares and skips its entries
-    /// that were applied already.
+    /// Makes a log object the source of the next entries, unless it begins after a hole or ends
+    /// before the replay's position. Its entries that were already applied are skipped. Fails if
+    /// they differ from the applied ones, or if a digest does not match.
     fn begin_object(&mut self, object: Object, content: Content) -> Result<(), Failure> {
         let position = self.replay.position();
         let Name::Log(name) = object.name else { unreachable!("only the log is replayed") };

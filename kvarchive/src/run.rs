@@ -1,7 +1,8 @@
-//! `kvarchive run`: three threads, so that none waits for another's slow peer.
+//! `kvarchive run`: saves a cluster's log and bases continuously. It uses three threads, so that a
+//! slow node or bucket in one job does not hold up the others.
 //!
-//! The *follower* reads the log, and closes an object every few seconds. The *uploader* writes
-//! those to the target, in order. The *keeper* takes bases and prunes.
+//! The *follower* reads the log, and packs the new entries into an object every few seconds. The
+//! *uploader* writes those objects to the archive, in order. The *keeper* takes bases and prunes.
 
 mod base_reader; // reads a base from a node
 mod collector; // gathers pages of the log into objects, and judges their times
@@ -43,39 +44,42 @@ struct Archiver {
     cluster: Cluster,
     target: Target,
     encryption: Encryption,
-    /// The value of `--keep`.
+    /// The retention period (`--keep`), or `None` if nothing is ever pruned.
     keep: Option<Duration>,
-    /// The addresses of the nodes, as the follower knows them. Those of `--endpoints` may be gone.
+    /// The current addresses of the nodes, as learnt while reading the log. Bases are read from
+    /// these, because the nodes named by `--endpoints` may be gone.
     addresses: Mutex<Vec<String>>,
     state: Arc<Mutex<State>>,
 }
 
-/// How far an archiver has come.
+/// The progress of a running archiver, which its threads update and its metrics show.
 #[derive(Clone, Copy, Default)]
 struct State {
     /// Whether the cluster answers, and has shown that its log continues the archive.
     is_following: bool,
-    /// The last position that the follower has read.
+    /// The last log position that has been read from the cluster.
     read_position: Index,
-    /// The position that the log must lead to from some base: the last one that was uploaded, or
-    /// else the one after which the follower has begun to read.
+    /// The position that must be restorable, or else a new base is taken. It is the last uploaded
+    /// position or, if that is higher, the one at which reading began or resumed after a gap.
     needed_position: Index,
-    /// The clock for `--keep`, once the nodes and this machine have agreed on a time.
+    /// The clock by which pruning judges the age of objects. It is `None` without `--keep`, and
+    /// until the nodes and this machine have agreed on a time.
     clock: Option<SteadyClock>,
-    /// The time of the last uploaded object that has one.
+    /// The time in the name of the last uploaded log object, not counting objects without a time.
     uploaded_ms: u64,
-    /// Whether the keeper has found or taken a base since the last gap.
+    /// Whether the archive is known to have a base from which the newest uploaded entries can be
+    /// restored. A gap resets it.
     has_base: bool,
     /// The latest time that can be restored, as far as this archiver knows.
     restorable_ms: u64,
-    /// The size of the objects that wait for the uploader.
+    /// The total size of the log objects that are not uploaded yet.
     queued_bytes: u64,
     gap_count: u64,
     failure_count: u64,
 }
 
 impl State {
-    /// Notes that a base or a log object was saved, or that the base has been lost.
+    /// Sets `restorable_ms` to the time of the last upload, provided that there is a usable base.
     fn update_restorable(&mut self) {
         if self.has_base {
             self.restorable_ms = self.uploaded_ms;
@@ -144,7 +148,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     followed.and(flushed)
 }
 
-/// Lets SIGTERM and SIGINT set `MUST_STOP`. SIGHUP is left alone, so that `nohup` works.
+/// Installs handlers for SIGTERM and SIGINT that set `MUST_STOP`. SIGHUP is left alone, so that
+/// `nohup` works.
 fn catch_signals(runtime: &Runtime) -> Result<(), Failure> {
     let _entered = runtime.enter();
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
@@ -240,7 +245,8 @@ fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
     Err(Exit::Refused.with_message(message))
 }
 
-/// Returns the failure for a cluster that no longer continues the log in its folder.
+/// Returns the error for a cluster that has lost log entries which its archive holds, probably
+/// because the disks of all nodes were rolled back.
 fn rolled_back(cluster: Cluster) -> Failure {
     Exit::Refused.with_message(format!(
         "the disks of all nodes were probably put back to an earlier state. The archive is \
@@ -253,8 +259,8 @@ fn is_of_other_cluster(tried: &Tried) -> bool {
     matches!(tried.reason, Reason::Refused { reason: RefusedReason::WrongCluster, .. })
 }
 
-/// Waits until the queue is empty. It may hold the only copy of the last writes, so this gives up
-/// only some time after a signal.
+/// Waits until all queued log objects are uploaded. They may be the only copy of the last writes,
+/// so it gives up only after SIGTERM or SIGINT and a further `STOP_WAIT`.
 fn wait_for_uploads(archiver: &Archiver) -> Result<(), Failure> {
     let mut deadline = None;
     loop {

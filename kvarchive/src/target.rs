@@ -1,5 +1,5 @@
-//! The place of an archive: a directory, or a folder in an S3 bucket. Its methods block, and
-//! several threads may call them.
+//! Access to the *target*: the directory, or folder in an S3 bucket, that holds an archive. Its
+//! methods block, and several threads may call them.
 
 use std::collections::VecDeque;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -28,19 +28,22 @@ use crate::name::{BaseId, Cluster, KeyTag, Listed, Object};
 /// The age at which the temporary file of an upload to a directory counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
-/// The file in a cluster's folder which says that the cluster has lost entries of the archive.
+/// The name of a marker file in a cluster's folder. It means that the cluster has lost entries
+/// which the archive holds, and no archiver starts for that cluster while it exists.
 pub(crate) const ROLLED_BACK_FILE: &str = "rolled-back";
 
-/// An open directory or bucket.
+/// The directory or S3 bucket that holds an archive, opened for reading and writing.
 pub(crate) struct Target {
     store: Arc<dyn ObjectStore>,
-    /// The same for uploads, which hear nothing from a bucket until all their bytes are sent.
+    /// A second client for the same storage as `store`, with a longer read timeout. Uploads need
+    /// it, because a bucket sends nothing until it has received all their bytes.
     upload_store: Arc<dyn ObjectStore>,
     /// The directory, or `None` for a bucket.
     directory: Option<PathBuf>,
-    /// The name of the target in messages.
+    /// The name of the directory or bucket, as messages show it.
     pub(crate) shown: String,
-    /// It is never dropped, because that would wait for an upload that hangs.
+    /// The Tokio runtime for the storage's I/O and the archiver's background tasks. It is leaked,
+    /// because dropping it would wait for an upload that hangs.
     pub(crate) runtime: &'static Runtime,
 }
 
@@ -88,22 +91,26 @@ impl Target {
         Target::open(text)
     }
 
-    /// Returns the clusters that have a folder here.
+    /// Returns the clusters that have a folder in this archive.
     pub(crate) fn clusters(&self) -> Result<Vec<Cluster>, Failure> {
         let listed = self.runtime.block_on(self.store.list_with_delimiter(None));
         let folders = listed.map_err(|error| self.failure("list", &error))?.common_prefixes;
         Ok(folders.iter().filter_map(|folder| Cluster::parse(folder.as_ref())).collect())
     }
 
-    /// Lists the folder of a cluster.
+    /// Lists all archived objects of `cluster`, and returns them as a catalog.
     pub(crate) fn catalog(&self, cluster: Cluster) -> Result<Catalog, Failure> {
         let bases = self.list(cluster, "base", Index(0))?;
         let log = self.list(cluster, "log", Index(0))?;
         Ok(Catalog::new(cluster, bases.into_iter().chain(log)))
     }
 
-    /// Lists the bases of a cluster, but only as much of the log as the newest base of `key` needs.
-    /// The object with that base's position begins earlier, so this lists from the base before it.
+    /// Returns a catalog with all bases of `cluster`, but only the recent log objects, to save
+    /// time.
+    ///
+    /// The log is listed from the second newest position that has a base encrypted for `key`,
+    /// because the log object that spans the newest base begins before it. The whole log is listed
+    /// if there is no such position, or if no log object begins at or after it.
     pub(crate) fn recent_catalog(&self, cluster: Cluster, key: KeyTag) -> Result<Catalog, Failure> {
         let bases = self.list(cluster, "base", Index(0))?;
         let own = Catalog::new(cluster, bases.clone()).of_key(key);
@@ -122,7 +129,8 @@ impl Target {
         Ok(catalog.bases.iter().any(|base| base.id == id))
     }
 
-    /// Lists the objects in `folder` whose names begin with `first` or a later position.
+    /// Lists the objects in a cluster's subfolder `folder`, which is `base` or `log`, whose names
+    /// begin with the position `first` or a later one.
     fn list(&self, cluster: Cluster, folder: &str, first: Index) -> Result<Vec<Listed>, Failure> {
         let prefix = format!("{cluster}/{folder}");
         let offset = format!("{prefix}/{:016}", first.0);
@@ -133,7 +141,7 @@ impl Target {
         self.runtime.block_on(listed.try_collect()).map_err(|error| self.failure("list", &error))
     }
 
-    /// Stores an object durably. It appears whole or not at all.
+    /// Uploads `bytes` as `object`, durably and atomically.
     ///
     /// An upload to a bucket that takes too long is repeated with twice the time, because a dead
     /// connection looks the same as a slow link.
@@ -162,7 +170,8 @@ impl Target {
         }
     }
 
-    /// Creates the file [`ROLLED_BACK_FILE`].
+    /// Creates the file [`ROLLED_BACK_FILE`] in the folder of `cluster`, so that no archiver starts
+    /// for that cluster.
     pub(crate) fn mark_rolled_back(&self, cluster: Cluster) -> Result<(), Failure> {
         let path = format!("{cluster}/{ROLLED_BACK_FILE}").into();
         let text = "No archiver writes to this folder while this file exists.\n";
@@ -170,7 +179,8 @@ impl Target {
         stored.map(drop).map_err(|error| self.failure("write to", &error))
     }
 
-    /// Returns whether the file [`ROLLED_BACK_FILE`] exists. An archiver may list, but not read.
+    /// Returns whether the folder of `cluster` has the file [`ROLLED_BACK_FILE`]. It lists the
+    /// folder, because an archiver may lack the permission to read files.
     pub(crate) fn is_marked_rolled_back(&self, cluster: Cluster) -> Result<bool, Failure> {
         let folder = cluster.to_string().into();
         let listed = self.runtime.block_on(self.store.list_with_delimiter(Some(&folder)));
@@ -205,7 +215,7 @@ impl Target {
         }
     }
 
-    /// Begins to download objects, which arrive in this order.
+    /// Returns a queue that downloads `objects`, and yields them in the given order.
     pub(crate) fn download(&self, cluster: Cluster, objects: Vec<Object>) -> Downloads<'_> {
         Downloads { target: self, cluster, waiting: objects.into(), running: VecDeque::new() }
     }
@@ -238,7 +248,7 @@ fn explain_s3(message: &str) -> String {
     }
 }
 
-/// Returns the message of an error together with its first cause, which `object_store` often omits.
+/// Returns the message of an error together with its root cause, which `object_store` often omits.
 fn with_cause(error: &object_store::Error) -> String {
     let message = error.to_string();
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |e| e.source());
@@ -309,7 +319,8 @@ struct Download {
 }
 
 impl Downloads<'_> {
-    /// Waits for the next object, or returns `None` after the last. Fails if the target does.
+    /// Waits for the next object, or returns `None` after the last. Fails if the directory or
+    /// bucket cannot be read.
     pub(crate) fn next(&mut self) -> Result<Option<Downloaded>, Failure> {
         self.start_more();
         let Some(Download { object, task }) = self.running.pop_front() else { return Ok(None) };
@@ -357,7 +368,7 @@ mod tests {
     use crate::catalog::tests::{CLUSTER, KEY, base, log};
 
     #[test]
-    fn a_recent_catalog_has_the_log_of_the_newest_base_but_not_all_before_it() {
+    fn a_recent_catalog_lists_the_log_from_the_second_newest_base_on_or_else_the_whole_log() {
         let dir = tempfile::tempdir().unwrap();
         let Ok(target) = Target::open(dir.path().to_str().unwrap()) else { panic!("no target") };
         let recent_log = |new_objects: &[Object]| {

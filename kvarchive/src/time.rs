@@ -13,7 +13,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Converts a time for formatting. One beyond the year 9999 becomes the last of that year.
+/// Converts milliseconds since 1970 to a `Timestamp`. A time too large for that type becomes
+/// `Timestamp::MAX`, in the year 9999.
 pub(crate) fn timestamp(wall_ms: u64) -> Timestamp {
     let exact = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     exact.unwrap_or(Timestamp::MAX)

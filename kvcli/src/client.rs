@@ -130,15 +130,15 @@ fn waiting_message(clerk: &Driver, request_number: RequestNumber, settings: &Set
     text
 }
 
-/// Returns advice for a request that has failed because of where or how it was sent.
+/// Returns advice on the endpoints and settings files, if they may have caused `error`.
 pub(crate) fn hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let hints = [endpoints_hint(error, settings), files_hint(error, settings)];
     let lines: Vec<String> = hints.into_iter().flatten().collect();
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-/// Names the settings that came from files, if no node has accepted this client. The user has not
-/// typed them, and may not know of them.
+/// Returns a hint that lists the settings that came from files, if `error` says that no node was
+/// reached or that the client was refused. The user has not typed them, and may not know of them.
 fn files_hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let is_unreached = matches!(error, ClerkError::NotDone { .. })
         && error.endpoints().iter().all(|tried| tried.reason.is_before_greeting());
@@ -156,7 +156,8 @@ fn files_hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     })
 }
 
-/// Returns the advice to list more endpoints, if only one was given and it cannot be reached.
+/// Returns advice if the only endpoint cannot be reached: to name this machine's node if the
+/// default address was tried and there is such a node, and otherwise to list more endpoints.
 fn endpoints_hint(error: &ClerkError, settings: &Settings) -> Option<String> {
     let [Tried { reason, .. }] = error.endpoints() else { return None };
     let is_up = !reason.is_before_greeting() || matches!(reason, clerk::Reason::Refused { .. });

@@ -124,8 +124,8 @@ fn run_steps(
     Ok(())
 }
 
-/// Returns the variables with which the user's own `kvcli` reaches the demo's nodes, even if this
-/// machine has settings for another cluster.
+/// Returns the environment variables, as shell assignments, with which the user's own `kvcli`
+/// reaches the demo's nodes, even if this machine has settings for another cluster.
 fn variables(endpoints: &str) -> String {
     let config = if cli::settings_file::kvcli_has_any() { " KVCLI_CONFIG=/dev/null" } else { "" };
     format!("KVCLI_ENDPOINTS={endpoints}{config}")

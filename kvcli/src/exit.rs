@@ -35,7 +35,8 @@ pub(crate) const SIGNAL_BASE: u8 = 128;
 /// The exit code for a closed output pipe, as if SIGPIPE had killed the process.
 pub(crate) const CLOSED_PIPE: u8 = 141;
 
-/// Runs a command with the settings in `files`, and returns its exit code.
+/// Builds the settings from `cli`, the environment and `files`, and runs `command` with them.
+/// Prints any error, including one from reading `files`, and returns the exit code.
 pub(crate) fn run(
     cli: Cli,
     files: Result<SettingsFiles, Failure>,

@@ -41,8 +41,8 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// Returns a warning if a variable, which the user may have forgotten, chooses another cluster than
-/// the file of `--config`.
+/// Returns a warning if `KVCLI_ENDPOINTS`, which the user may have forgotten, overrides different
+/// endpoints in the file given with `--config`.
 fn overridden(global: &Global, files: &SettingsFiles) -> Option<String> {
     if global.config.is_none() || global.endpoints.is_some() {
         return None;

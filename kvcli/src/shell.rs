@@ -36,7 +36,8 @@ const HELP: &str = "In this shell:
 struct Shell<'a> {
     /// The global options that the shell was started with, which are the defaults for its commands.
     global: &'a Global,
-    /// The settings files as they were at the start, so that the shell stays with one cluster.
+    /// The settings files as read when the shell started, so that editing them cannot switch a
+    /// running shell to another cluster.
     files: &'a SettingsFiles,
     shared_clerk: SharedClerk,
     is_script: bool,

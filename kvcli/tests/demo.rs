@@ -365,7 +365,8 @@ impl TerminalSession {
         self.keyboard.write_all(keys.as_bytes()).unwrap();
     }
 
-    /// Starts a demo, and waits for its prompt. Also returns the address of its HTTP server.
+    /// Starts a demo, and waits for its prompt. Returns the session and the address of the demo's
+    /// HTTP server.
     fn at_prompt(dirs: &DemoDirs) -> (TerminalSession, String) {
         let mut session = TerminalSession::start(dirs);
         session.wait_for("http://");
@@ -381,7 +382,8 @@ impl TerminalSession {
         self.wait_for("kvcli> ")
     }
 
-    /// Types a command that ends with `leader`, and returns the name that follows `report`.
+    /// Types a fault command such as `\kill leader`, retrying while there is no leader. Returns the
+    /// name of the affected node, which follows the text `report` in the output.
     fn hit_leader(&mut self, verb: &str, report: &str) -> String {
         // A busy machine can cause an election at any time.
         tests::wait_for("there is a leader", WAIT_MAX, || {
@@ -510,7 +512,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_gets_no_entries_until_it_is_healed()
 }
 
 #[test]
-fn healing_the_follower_means_the_follower_that_was_cut_off() {
+fn heal_follower_reconnects_the_node_that_partition_follower_has_cut_off() {
     let dirs = DemoDirs::new();
     let (mut session, _) = TerminalSession::at_prompt(&dirs);
     let said = session.ask(r"\partition follower");
@@ -521,7 +523,7 @@ fn healing_the_follower_means_the_follower_that_was_cut_off() {
 }
 
 #[test]
-fn undoing_a_fault_of_the_leader_means_the_old_leader_and_doctor_names_that_command() {
+fn resume_leader_and_restart_leader_act_on_the_former_leader_and_doctor_advises_these_commands() {
     let dirs = DemoDirs::new();
     let (mut session, _) = TerminalSession::at_prompt(&dirs);
     for (verb, done, cure, cured) in [

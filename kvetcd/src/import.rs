@@ -1,7 +1,8 @@
 //! `kvetcd import`: copies the keys and leases of a running etcd into the cluster.
 //!
-//! It reads everything into memory, as each node will hold it, and checks the target before its
-//! first write. It keeps no state: a repeated import finds out from the target what is left to do.
+//! The import reads all of etcd's data into memory, as each node will have to hold it too, and
+//! checks the kvraft cluster before its first write. It saves no progress: a repeated import
+//! compares the cluster with etcd to find out what is left to do.
 
 mod grpc; // calls to etcd
 mod keys; // writes the keys in their order
@@ -38,7 +39,7 @@ Examples:
 
 Exit codes: 0 the cluster has all of etcd's keys and leases, 1 refused or failed, 64 wrong usage";
 
-/// The interval of the lines that show the progress of a long step.
+/// The interval between progress messages during a long step of the import.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The most bytes of a key that a message shows.
 const KEY_SHOWN_MAX: usize = 100;
@@ -142,9 +143,11 @@ Start that node, add the others as it tells you, and import again"
     Ok(())
 }
 
-/// Drops the cluster's history up to the revisions from which etcd's clients will resume their
-/// watches, so that they read the keys again. Otherwise a client that waits for a lock would go on
-/// with its old revision, find no older key, and believe that it holds the lock.
+/// Compacts the cluster's history past etcd's revision `source`, so that clients that come over
+/// from etcd cannot resume their watches, and read the keys again.
+///
+/// Otherwise a client that waits for a lock would go on with its old revision, find no older key,
+/// and believe that it holds the lock.
 async fn compact_old_revisions(clerk: &AsyncClerk, source: i64) -> Result<()> {
     let resumed = Index(source.cast_unsigned() + 1);
     match clerk.compact(resumed.next()).await {
@@ -157,7 +160,8 @@ fn shown(key: &[u8]) -> String {
     key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii().to_string()
 }
 
-/// Reports how far a step has come, in lines that suit both a terminal and a log.
+/// Logs the progress of one step of the import, in plain lines that suit both a terminal and a log
+/// file.
 struct Progress {
     what: &'static str,
     shown: Instant,

@@ -33,7 +33,8 @@ const USAGE: u8 = 64;
 const TRY_AGAIN: u8 = 75;
 const CONFIG: u8 = 78;
 
-/// Runs an import, or else the gateway until it gets SIGTERM or SIGINT.
+/// The entry point of `kvetcd`. Runs the subcommand `import` if it is given, and otherwise serves
+/// as a gateway until SIGTERM or SIGINT.
 pub fn main() -> ExitCode {
     if let Some(exit) = cli::write_pages_if_asked(options::Options::command, USAGE) {
         return exit;

@@ -34,16 +34,19 @@ const _: () = assert!(REQUEST_LEN_MAX < STREAM_WINDOW_LEN as usize);
 /// The HTTP/2 flow-control window of a connection, in bytes. It allows 200 MB/s over a round trip
 /// of 80 ms.
 pub(crate) const CONNECTION_WINDOW_LEN: u32 = 4 * STREAM_WINDOW_LEN;
-/// The bytes that a connection reads from its socket before its calls get a turn to take them.
+/// The number of bytes that a connection reads from its socket before it yields, so that its gRPC
+/// calls can consume them.
 pub(crate) const READ_BURST_LEN: usize = 16 << 10;
-/// The memory for unread frames that each connection gets even if the quota is used up. That is
-/// enough for an upload of any length, because its call keeps up with the bursts.
+/// The memory guaranteed to each connection for HTTP/2 frames that its calls have not read yet,
+/// even if the quota is used up. It is enough for an upload of any length, because the call
+/// consumes each burst of `READ_BURST_LEN` bytes as it arrives.
 pub(crate) const UNREAD_GRANTED_BYTES: usize = 4 * READ_BURST_LEN;
-/// The memory charged for each chunk of unread frames, in addition to its content.
+/// The memory charged for each queued chunk of a request body, in addition to its content.
 pub(crate) const UNREAD_CHUNK_BYTES: usize = 128;
 /// The maximum length of a request's HTTP headers, in bytes.
 pub(crate) const HEAD_LEN_MAX: u32 = 32 << 10;
-/// The bytes that a call keeps of its path and of each header field. No valid token is that long.
+/// The length in bytes to which a request's path and each header value are truncated. No valid
+/// access token is that long.
 pub(crate) const FIELD_LEN_MAX: usize = 2 * wire::limits::TOKEN_LEN_MAX;
 /// The time after which an HTTP/1 connection without a request is closed.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
@@ -56,9 +59,11 @@ pub(crate) const CALL_BYTES: usize = 16 << 10;
 pub(crate) const SHORT_LEN_MAX: usize = 4 << 10;
 /// The memory charged for each queued request of a stream, in addition to its content.
 pub(crate) const BACKLOG_REQUEST_BYTES: usize = 4 << 10;
-/// The memory of a short response that waits to be encoded, in addition to its content.
+/// The memory counted for each response in the queue of a watch stream, in addition to its encoded
+/// length.
 pub(crate) const QUEUED_RESPONSE_BYTES: usize = 512;
-/// The memory of the short responses that one watch stream may queue.
+/// The capacity of a watch stream's queue of responses, in bytes. A longer response is queued
+/// alone.
 pub(crate) const QUEUED_RESPONSES_BYTES_MAX: usize = 8 << 10;
 /// The memory charged for a stream with several watchers, in addition to `CALL_BYTES`. It covers
 /// the short responses in its queue, and those in the two frames that may wait to be written.
@@ -86,11 +91,11 @@ pub(crate) const FEED_EVENTS_BYTES_MAX: usize = 1 << 20;
 /// The limit in bytes on the total size of the replies to all of the gateway's pending polls for
 /// watch events. They arrive whether clients read or not.
 pub(crate) const FEED_PAGES_BYTES_MAX: u32 = 128 << 20;
-/// How long a compaction waits for the watchers of all gateways. A busy node delays each reply to a
-/// watch by up to 100 ms.
+/// How long a `Compact` call waits before it drops the history, so that all gateways can fetch the
+/// events for their watchers. A busy node delays each reply to a watch by up to 100 ms.
 pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(250);
-/// How much longer a compaction waits, in durations of a read, for the sake of slow disks and
-/// links.
+/// The time that a `Compact` call waits in addition to `COMPACTION_DELAY`, as a multiple of the
+/// time that it took to read the current revision. This allows for slow disks and networks.
 pub(crate) const COMPACTION_DELAY_READS: u32 = 4;
 /// The maximum number of cached key counts per access token. They save a paginated range read from
 /// counting all remaining keys again for each page.

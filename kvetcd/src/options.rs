@@ -166,7 +166,7 @@ impl Options {
         })
     }
 
-    /// Returns the settings of the gateway's own client.
+    /// Returns the options of the clerk with which the gateway makes requests as its own user.
     pub(crate) fn clerk(&self) -> Result<clerk::Options> {
         Ok(self.cluster.clerk()?.with_timeout(adaptive_if_default(self.timeout)))
     }
@@ -178,7 +178,8 @@ impl ClusterOptions {
         self.cluster_tls.is_some() || self.cluster_cert.is_some() || self.token_file.is_some()
     }
 
-    /// Returns the settings of a client with these credentials.
+    /// Returns clerk options with the TLS files and the token file that these flags name. Fails if
+    /// the TLS files cannot be loaded.
     pub(crate) fn clerk(&self) -> Result<clerk::Options> {
         let [ca, cert, key] = [&self.cluster_ca, &self.cluster_cert, &self.cluster_key]
             .map(|file| file.as_deref().or(self.cluster_tls.as_deref()));

@@ -176,8 +176,8 @@ impl Server {
         );
     }
 
-    /// Logs a warning now and once a day for each of the gateway's certificates that expires soon.
-    /// `own` has the one that it shows to the nodes.
+    /// Logs a warning at once, and then daily, for each of the gateway's certificates that expires
+    /// soon. `own` holds the client certificate with which the gateway connects to the nodes.
     async fn warn_before_expiry(self: Arc<Server>, own: Option<tls::Client>) {
         loop {
             let served = self.certificates.as_ref().and_then(Certificates::expiry_warning);

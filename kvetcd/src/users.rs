@@ -66,7 +66,7 @@ pub(crate) struct Memory {
     pub(crate) backlog: Arc<Account>,
     replies: Arc<Account>,
     pub(crate) events: Arc<Account>,
-    /// The memory for frames that have arrived, and that their call has not read yet.
+    /// The quota for HTTP/2 frames that have arrived, but that their gRPC call has not read yet.
     pub(crate) unread: Arc<Account>,
 }
 

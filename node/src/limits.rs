@@ -101,16 +101,17 @@ pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 /// memory below them.
 pub const QUEUE_CAPACITY_KEPT: usize = 1024;
 
-/// The most keys that a leader lets clients write between two entries that expire leases, while any
-/// are due. Such an entry removes about four times as many, so expiry keeps up with any writer.
+/// The number of written keys after which a leader logs another `Expire` entry, while expired
+/// leases await removal. One such entry removes about four times as many keys, so expiry keeps up
+/// with any writer.
 pub(crate) const KEYS_PER_EXPIRY_MAX: usize = wire::limits::ENDED_PER_ENTRY_MAX / 4;
 
-/// The most entries that a leader logs at once to expire leases. They share one sync, so a slow
-/// disk does not hold up a burst of expiries.
+/// The maximum number of `Expire` entries that a leader logs at once. They share one sync, so a
+/// slow disk does not hold up a burst of lease expiries.
 pub(crate) const EXPIRIES_AT_ONCE_MAX: usize = 32;
 
-/// The memory that all locks together get however full the store is, so that the consumers of a
-/// queue can empty it. It is enough for some 250 locks with short names.
+/// The bytes of memory that all locks together may use even when the store is full, so that the
+/// consumers of a queue can still empty it. It is enough for some 250 locks with short names.
 pub const GRANTED_LOCK_BYTES: u64 = 64 << 10;
 
 /// The cluster time (the clock by which leases expire) without a write after which a session may be
@@ -205,9 +206,11 @@ pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 /// again while a snapshot is written or received.
 pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 
-/// Returns how many bytes of its log a starting node keeps in memory until it has applied them,
-/// given its memory. It uses what is reserved for a second copy of the key history, because it
-/// writes no snapshot yet. The log after a snapshot is rarely longer than a full history.
+/// Returns how many bytes of its log a starting node may keep in memory until it has applied them,
+/// given the node's memory (`None` if unknown).
+///
+/// This borrows the memory that is set aside for a second copy of the key history, which is only
+/// needed while a snapshot is written. The log after a snapshot is rarely longer than that.
 pub fn replay_bytes(memory_bytes: Option<u64>) -> u64 {
     let share = |bytes: u64| (bytes / HISTORY_MEMORY_PARTS).min(HISTORY_BYTES_DEFAULT as u64);
     memory_bytes.map_or(data::limits::REPLAY_BYTES_DEFAULT, share)
@@ -239,8 +242,8 @@ pub(crate) const BEHIND_LOGGED_AFTER_US: u64 = 1_000_000;
 /// The interval at which a follower logs again that it is behind.
 pub(crate) const BEHIND_LOGGED_EVERY_US: u64 = 10_000_000;
 
-/// The time that a node needs for the reply to a watch and for the client's next request. No reply
-/// is delayed if the writers pause for so long.
+/// The estimated time that a node spends on one reply to a watch and on that client's next request.
+/// Replies are not delayed if the writers pause this long for each of them.
 pub(crate) const WATCH_REPLY_US: u64 = 10;
 
 /// The least time between the arrival of a watch and its reply while writers keep the node busy. So
@@ -259,12 +262,12 @@ pub const WATCH_COUNTED_US: u64 = 100_000;
 /// be read within a turn of the event loop.
 pub const PAGE_BYTES_MAX: usize = 256 << 10;
 
-/// The longest time for which a node postpones a save in order to answer the next page of a long
-/// read. A client that needs longer to ask for it would only keep the writers waiting.
+/// The longest time for which a node postpones saving log entries while it waits for a client to
+/// request the next page of a long read. Waiting for a slower client would only delay the writers.
 pub(crate) const NEXT_PAGE_WAIT_US: u64 = 10_000;
 
-/// The longest time for which one save is postponed for long reads. It bounds what they add to the
-/// renewal of a lease, however slow the disk is.
+/// The longest total time for which one save of log entries is postponed in favour of long reads.
+/// It bounds how much they can delay the renewal of a lease, however slow the disk is.
 pub(crate) const SAVE_POSTPONED_US_MAX: u64 = 200_000;
 
 /// Backups that are read at the same time. Each may keep as many old values as the node has data.
@@ -324,13 +327,13 @@ pub const CHUNKS_PER_TICK_MAX: u32 = 2;
 /// The time without a client's request after which a snapshot transfer may fill the link.
 pub(crate) const LINK_IDLE_US: u64 = 100_000;
 
-/// The longest time for which a snapshot chunk may have queued, on the link or at its receiver, if
-/// the window of its transfer is to grow. The request of a client waits about that much longer.
+/// The longest queueing delay of a snapshot chunk, on the link or at its receiver, at which the
+/// transfer's window still grows. A transfer may delay a client's request by about this much.
 pub(crate) const CHUNK_QUEUED_US_MAX: u64 = 10_000;
 
-/// The unsynced bytes of an incoming snapshot at which its receiver waits for a sync. So a transfer
-/// cannot run far ahead of a slow disk, whose last sync would then take longer than the leader
-/// waits.
+/// The number of unsynced bytes of an incoming snapshot at which the receiver stops to sync them.
+/// Otherwise a transfer could run far ahead of a slow disk, and the final sync would take longer
+/// than the leader waits.
 pub(crate) const INCOMING_UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 
 /// The least time without progress after which a leader stops keeping a snapshot and entries for a
@@ -441,16 +444,18 @@ pub(crate) const OWED_READ_BYTES_MAX: u64 = 2 << 20;
 /// the disk fully.
 pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
 
-/// The time for which entries stay in memory after an archiver has asked for those before them. It
-/// asks several times as often. The cache of the store limits their size.
+/// The time for which a node keeps in memory the entries that an archiver will ask for next, after
+/// its last request. An archiver asks several times in this period. The size of the store's entry
+/// cache still limits how many are kept.
 pub(crate) const LOG_READER_ACTIVE_US: u64 = 1_000_000;
 
-/// Disk reads for archivers may take a node's time divided by this number. That is more than for
-/// bookkeeping, because the entries must be read before they are compacted.
+/// Disk reads for archivers may take at most one part in this many of a node's time. That is a
+/// larger share than for bookkeeping, because the entries must be read before log compaction
+/// deletes them.
 pub(crate) const LOG_READER_TIME_PARTS: u64 = 5;
 
-/// The bytes of the log that one disk read for an archiver fetches. That is several pages, because
-/// on a disk with a long latency only long reads gain on the log.
+/// The number of log bytes that one disk read for an archiver fetches. It is enough for several
+/// replies, because on a disk with high latency an archiver can catch up only with long reads.
 pub(crate) const LOG_READER_READ_LEN: u64 = 1 << 20;
 
 /// The cap on the measured duration of a sync or read, when the pause before the next background

@@ -20,7 +20,7 @@ use crate::state::keyspace::past::Allowance;
 use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::state::{Applied, State};
 
-/// A node's state machine outside of any node.
+/// A copy of the state machine that runs outside of any node, to apply log entries to a base.
 pub struct Replay {
     state: State,
     cluster_id: ClusterId,
@@ -29,7 +29,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Loads a base. `bounds` must be those of the cluster's nodes.
+    /// Creates a replay from the file of a base. `bounds` must be the limits that the cluster's
+    /// nodes use, or the same entries may lead to a different state.
     ///
     /// # Errors
     ///
@@ -51,12 +52,13 @@ impl Replay {
         self.state.last_applied().index
     }
 
-    /// Returns the digest that every node had at this position.
+    /// Returns the digest of the replayed state, which should equal that of every node at the same
+    /// position.
     pub fn digest(&self) -> u64 {
         self.state.content_digest()
     }
 
-    /// Applies the next entry, which is given with its header.
+    /// Applies the next log entry. `entry` is its encoded header, followed by its payload.
     ///
     /// # Errors
     ///
@@ -70,8 +72,9 @@ impl Replay {
         Ok(())
     }
 
-    /// Returns the changes that the last entry has made to the keys of `range`, whose position and
-    /// cursor are ignored. Returns `None` if they were too many for the key history.
+    /// Returns the changes that the last applied entry made to the keys that `range` selects. Its
+    /// `since` and `cursor` are ignored. Returns `None` if the entry made more changes than the key
+    /// history can hold.
     pub fn last_changes(&self, range: &EventsRead) -> Option<Vec<KeyEvent>> {
         let mut events = Vec::new();
         if !self.has_changed_keys {
@@ -92,8 +95,9 @@ impl Replay {
         }
     }
 
-    /// Writes the state as an ordinary backup that is dated `wall_ms`, except for its last bytes.
-    /// Those are returned with the summary, so the caller decides whether the backup becomes valid.
+    /// Writes the state to `out` as an ordinary backup with the timestamp `wall_ms`, but holds back
+    /// the file's last bytes. Returns the summary and those bytes: the backup is valid only once
+    /// the caller has appended them.
     ///
     /// # Errors
     ///
@@ -136,8 +140,8 @@ pub(crate) fn load_backup(
     Ok((state, summary))
 }
 
-/// Applies the whole of the entry that follows the state's last one. Fails if the entry is
-/// malformed, or raises the cluster's level above `level_max`.
+/// Applies `entry` as the state's next log entry, to completion, even if that takes several steps.
+/// Fails if the entry is malformed, or raises the cluster's level above `level_max`.
 pub(crate) fn apply_next(
     state: &mut State,
     entry: &[u8],

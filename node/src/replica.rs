@@ -85,7 +85,7 @@ pub struct Replica {
     /// The last entry in which this leader has raised the cluster level (the version of operations
     /// and formats).
     level_raised: EntryId,
-    /// The last entry that this leader has logged only to expire leases.
+    /// The last `Expire` entry that this leader has logged, whose only purpose is to expire leases.
     last_expiry: EntryId,
     /// The number of keys in the writes that were proposed after `last_expiry`.
     pub(crate) keys_since_expiry: usize,
@@ -218,8 +218,12 @@ impl Replica {
 
     // The log.
 
-    /// Appends otherwise empty entries if leases are due to expire, unless such an entry is on its
-    /// way and few keys were written since. Leases expire only when an entry is applied.
+    /// Appends `Expire` entries if this leader has leases that are due, because leases expire only
+    /// when an entry is applied. While any leases exist, it also appends one if nothing was logged
+    /// for `LEASE_CLOCK_MS`, to record the cluster time.
+    ///
+    /// While an earlier `Expire` is pending, another follows only after `KEYS_PER_EXPIRY_MAX`
+    /// written keys.
     pub(crate) fn expire_leases(&mut self, state: &State) {
         let leases = &state.keyspace.leases;
         if leases.count() == 0 {

@@ -241,8 +241,9 @@ impl State {
         Ok(Some(Applied { entry, change }))
     }
 
-    /// Begins an entry by removing expired leases. From level 6 on, an entry that may change keys
-    /// leaves them to the next, so that no key changes twice at one position.
+    /// Starts applying an entry by removing the leases that have expired. From level 6 on, an entry
+    /// that may change keys leaves this to a later entry, so that no key both expires and is
+    /// written at one position.
     fn begin_expiry(&mut self, index: Index, header: &EntryHeader, payload: &[u8]) {
         let may_change_keys = || {
             let write = Command::decode(payload).ok().and_then(Command::into_write);
@@ -264,9 +265,10 @@ impl State {
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }
 
-    /// Returns whether an operation uses a lease that has become foreign to the user since the
-    /// leader authorized the write. A lease without an owner can get the keys of another user, and
-    /// an id that a client has chosen can get a new owner.
+    /// Returns whether `op` uses a lease that `user` may not use, although the leader has
+    /// authorized the write. This can happen because earlier entries were applied in between: a
+    /// lease without an owner can get another user's keys, and a lease id that a client has chosen
+    /// can get a new owner.
     fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
         let is_renewal = matches!(op.op(), Op::Lease(wire::LeaseOp::Keep { .. }));
         let checks_keys = wire::LEVEL_0_4 <= self.level.level && !is_renewal;
@@ -520,10 +522,11 @@ mod tests {
         assert_eq!((slices, deleted as usize, left), (3, COUNT, 1));
     }
 
-    /// The leader allows alice's revocation while bob's put is not applied yet. At level 5 the
-    /// outcome must be that of version 0.3.0, because such nodes apply the same entries.
+    /// The lease was granted before there were users, so it has no owner. The leader has authorized
+    /// alice to revoke it before bob's put was applied. At level 5 the revocation must still delete
+    /// bob's key, because nodes of version 0.3.0 apply the same entries.
     #[test]
-    fn from_level_6_a_lease_from_before_the_users_is_not_revoked_with_another_users_key() {
+    fn from_level_6_a_lease_from_before_the_users_cannot_be_revoked_if_it_has_another_users_key() {
         for (level, key_stays) in [(wire::LEVEL_MIN, false), (wire::LEVEL_0_4, true)] {
             let mut state = State::default();
             state.level.level = level;

@@ -1,4 +1,4 @@
-//! What a node finds in its data directory when it starts.
+//! Loads a node's log and snapshot from its data directory when it starts.
 
 use data::{Disk, Identity, OpenError, Options, Recovered, SnapshotLoader, Store};
 
@@ -6,11 +6,12 @@ use crate::error::{NodeError, SnapshotContentError};
 use crate::state::State;
 use crate::state::snapshot::Loading;
 
-/// A recovered log, with the state that its snapshot holds.
+/// What a starting node has loaded from its data directory: the log, and the state in its snapshot.
 pub struct Stored {
     pub(crate) store: Store,
     pub(crate) recovered: Recovered,
-    /// The state, or the reason why the content of an intact snapshot file is unusable.
+    /// The state in the snapshot, which is empty if there is no snapshot. An error means that the
+    /// file is intact, but its content is unusable.
     pub(crate) state: Result<State, NodeError>,
 }
 
@@ -40,7 +41,7 @@ impl Stored {
         Ok(Stored { store, recovered, state })
     }
 
-    /// Returns the entries, term and vote that were found.
+    /// Returns the entries, term and vote that recovery found on disk.
     pub fn recovered(&self) -> &Recovered {
         &self.recovered
     }
@@ -48,7 +49,8 @@ impl Stored {
 
 struct Loader {
     level_max: u16,
-    /// The state of the last snapshot that was begun, or the first error in its content.
+    /// The state that is being loaded from the current snapshot file, or the first error in its
+    /// content. It is `None` until a snapshot is found.
     loading: Option<Result<Loading, SnapshotContentError>>,
 }
 

@@ -271,8 +271,8 @@ const FULL_BYTES: u64 = 1 << 20;
 const HOUR: NewLease = NewLease::Ttl { ttl_ms: 3_600_000 };
 
 impl SingleNode {
-    /// Starts a node whose memory is full of keys from `job/0` on, which have 1,000 bytes each. It
-    /// also has the counter `done`, and the key `alive` with a TTL.
+    /// Starts a node, and fills its memory with the keys `job/0`, `job/1` and so on, whose values
+    /// have 1,000 bytes. It also has the counter `done`, and the key `alive` with a TTL.
     fn full() -> SingleNode {
         let mut node =
             SingleNode::with(&FakeDisk::new(), |config| config.max_data_bytes = Some(FULL_BYTES));
@@ -312,7 +312,7 @@ fn delete(key: &str) -> Step<'_> {
 }
 
 #[test]
-fn a_full_store_accepts_writes_that_free_memory_or_keep_something_alive() {
+fn a_full_store_accepts_locks_leases_increments_and_writes_that_free_as_much_as_they_store() {
     let mut node = SingleNode::full();
     assert!(node.accepts(Op::Lock(LockOp::Claim { name: b"job/0", shared: false, lease: HOUR })));
     assert!(node.accepts(Op::put(b"job/0", &[1; 1000])));
@@ -341,7 +341,7 @@ fn a_full_store_refuses_writes_that_store_more_than_they_free() {
 }
 
 #[test]
-fn the_reserve_of_a_full_store_is_bounded_even_if_many_writes_promise_to_free_the_same_key() {
+fn the_reserve_of_a_full_store_stays_bounded_if_many_pending_writes_delete_the_same_key() {
     let mut node = SingleNode::full();
     for number in 1_000_000..1_001_000 {
         let op = exchange(&[delete("job/0")], &number.to_string(), 900);
@@ -355,7 +355,7 @@ fn the_reserve_of_a_full_store_is_bounded_even_if_many_writes_promise_to_free_th
 }
 
 #[test]
-fn overwrites_moves_and_a_few_locks_still_work_after_a_flood_of_leases() {
+fn a_full_store_still_accepts_overwrites_moves_and_some_locks_after_a_flood_of_lease_grants() {
     let mut node = SingleNode::full();
     assert!((0..1000).any(|_| !node.accepts(Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }))));
     assert!(node.accepts(Op::put(b"job/0", &[1; 1000])));
@@ -632,7 +632,7 @@ fn a_stale_read_waits_for_at_most_one_entry_of_an_apply_backlog() {
 }
 
 #[test]
-fn a_stalled_archiver_keeps_entries_in_memory_only_briefly_and_never_on_disk() {
+fn a_node_keeps_entries_for_a_stalled_archiver_only_briefly_in_memory_and_not_on_disk() {
     const ENTRY_COUNT: u64 = 24;
     let mut single = SingleNode::with(&FakeDisk::new(), |config| {
         config.max_log_bytes = MaxLogBytes::Above(1 << 20);

@@ -107,7 +107,7 @@ pub struct Raft {
     pub(crate) snapshot: EntryId,
     pub(crate) role: Role,
     pub(crate) saves: Saves,
-    /// Whether the caller wants no save of entries for now.
+    /// Whether the caller has asked to postpone saving new entries, with [`Raft::postpone_saves`].
     pub(crate) postpones_saves: bool,
     /// The messages for the next `take_ready`, with their receivers.
     pub(crate) outbox: Vec<(NodeId, Message)>,
@@ -346,13 +346,13 @@ impl Raft {
         Ready { appends: core::mem::take(&mut self.outbox), save }
     }
 
-    /// Makes `take_ready` leave new entries unsaved, or save them again. Like a slow disk, that
-    /// only delays their acknowledgement. A new term or vote is never postponed.
+    /// Sets whether `take_ready` holds back the saving of new entries. Like a slow disk, postponing
+    /// only delays their acknowledgement. Saving a new term or vote is never postponed.
     pub fn postpone_saves(&mut self, postpones_saves: bool) {
         self.postpones_saves = postpones_saves;
     }
 
-    /// Returns whether there would be a save, were it not for [`Raft::postpone_saves`].
+    /// Returns whether a save is being held back only because of [`Raft::postpone_saves`].
     pub fn has_postponed_save(&self) -> bool {
         self.is_dirty() && !self.saves.is_outstanding() && !self.is_save_due()
     }

@@ -143,7 +143,8 @@ impl Machine {
         Ok(CommandOutput::run(command, b""))
     }
 
-    /// Copies a file of the real machine, with its permissions, to the absolute path `to`.
+    /// Copies the file `from` on the real machine, with its permissions, to the absolute path `to`
+    /// on this simulated machine.
     ///
     /// # Panics
     ///

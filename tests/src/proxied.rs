@@ -1,5 +1,5 @@
-//! Runs the Python recipes through the nginx lines of the HTTP guide, while replies are dropped and
-//! nodes are killed. `proxied.py` has the clients, and judges what they saw.
+//! Tests the Python recipes through nginx, configured as in docs/guide/http.md, while replies are
+//! dropped and nodes are killed. `proxied.py` runs the clients, and checks their results.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Stdio};
@@ -10,8 +10,9 @@ use crate::{Cluster, host, process, programs, unique};
 /// The directory with the recipes in Python.
 pub const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/python");
 
-/// Starts the prepared `cluster`, and kills `kill_count` nodes one after the other: alternately the
-/// leader and any node. The clients use all of them.
+/// Starts the prepared three-node `cluster` behind nginx, and runs the Python clients against it.
+/// Meanwhile kills and restarts a node `kill_count` times, alternately the leader and a random
+/// node.
 ///
 /// # Panics
 ///
@@ -51,7 +52,8 @@ pub fn check(mut cluster: Cluster, kill_count: u64) {
     nginx.kill().and_then(|()| nginx.wait()).expect("it ends");
 }
 
-/// Starts nginx on port 8080 of `ip`, in front of the relays on the ports 8081 to 8083.
+/// Starts nginx on port 8080 of `ip`. It forwards to the ports 8081 to 8083, where `proxied.py`
+/// relays requests to the nodes and drops some replies.
 fn start_nginx(cluster: &Cluster, ip: &str) -> Child {
     let guide = include_str!("../../docs/guide/http.md");
     let block = guide.split("```").find_map(|block| block.strip_prefix("nginx")).expect("a block");

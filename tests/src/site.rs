@@ -12,12 +12,13 @@ use crate::wait::{WAIT_MAX, wait_until};
 
 const PAGE: &str = include_str!("../../docs/operate/ansible.md");
 
-/// The command that runs the playbook, without founding.
+/// The command that runs the Ansible playbook. To found a new cluster, add `-e kvraft_found=true`.
 pub const PLAYBOOK: &str =
     "ansible-playbook -i inventory.yml /usr/share/kvraft/ansible/cluster.yml";
 
-/// The script that gives every machine the user `ops`, who may use `sudo`, and the names of all
-/// machines. As after Debian's installer, the machine's own name, `$name`, is a loopback address.
+/// The setup script for every machine: it sets the host name to `$name`, writes `/etc/hosts`, and
+/// adds the user `ops`, who may use `sudo`. As on a fresh Debian, the machine's own name resolves
+/// to a loopback address.
 const COMMON_SETUP: &str = r#"
     hostname $name
     rm -f /etc/hosts /etc/resolv.conf
@@ -34,23 +35,25 @@ const START_SSH: &str = "
     systemd-run --unit=test-sshd /usr/sbin/sshd -D -f /dev/null \
         -h /etc/ssh/test_key -o 'Subsystem=sftp internal-sftp'";
 
-/// An admin machine and the hosts db1, db2 and so on, at the addresses 10.0.0.1, 10.0.0.2 and so
-/// on. Their network exists only inside their namespaces.
+/// A network of simulated machines: an admin machine, and the hosts db1, db2, ... at 10.0.0.1,
+/// 10.0.0.2, ... The network is not visible from the real machine.
 pub struct Site {
-    /// The machine on which the user `ops` works, whose home directory has the package.
+    /// The machine from which the user `ops` manages the hosts. Our Debian package is in that
+    /// user's home directory.
     pub admin: Machine,
-    /// The hosts, on which nothing of kvraft is installed at first.
+    /// The machines for the nodes, db1 first. They boot without kvraft installed.
     pub hosts: Vec<Machine>,
 }
 
 impl Site {
-    /// Returns whether the test `name` must be skipped because this machine cannot run a site.
+    /// Returns whether the test `name` must be skipped, because this machine lacks Ansible,
+    /// systemd, SSH or jq.
     #[must_use]
     pub fn is_unavailable(name: &str) -> bool {
         ["ansible", "systemd", "ssh", "jq"].into_iter().any(|facility| host::lacks(facility, name))
     }
 
-    /// Boots the admin machine and up to five hosts.
+    /// Boots the admin machine and `host_count` hosts, which may be at most five.
     ///
     /// # Panics
     ///
@@ -75,7 +78,7 @@ impl Site {
         site
     }
 
-    /// Boots the next host, and lets `ops` log in to it.
+    /// Boots one more host, and lets the user `ops` log in to it over SSH from the admin machine.
     ///
     /// # Panics
     ///
@@ -120,7 +123,8 @@ impl Site {
         text(&self.try_run(script).expect_code(0))
     }
 
-    /// Runs a script as [`Site::run`] does, but expects it to fail and to print all of `words`.
+    /// Runs a script on the admin machine, expects it to fail and to print all of `words`, and
+    /// returns its output.
     ///
     /// # Panics
     ///
@@ -160,8 +164,8 @@ impl Site {
         self.admin.try_run(&as_ops).expect("the admin machine runs")
     }
 
-    /// Runs `action` while a client increments a counter, one request after the other. `options`
-    /// are for `kvcli`.
+    /// Runs `action` while a client keeps incrementing a counter, and checks that no write fails or
+    /// is lost. `options` are extra command-line options for that client's `kvcli`.
     ///
     /// # Panics
     ///

@@ -40,8 +40,9 @@ fn a_node_waits_until_its_link_local_address_is_configured() {
     assert!(ran.expect_code(0).stdout.ends_with(b"Turin"));
 }
 
-/// A script that starts n1 at `db1` and n2 at `db2`, each on a machine that maps its own name to
-/// 127.0.1.1. Their further flags are in `$flags`, in which N stands for the number.
+/// A script that starts the nodes n1 and n2 on the simulated machines `db1` and `db2`. As on
+/// Debian, each machine resolves its own name to 127.0.1.1. `$flags` has extra flags for
+/// `kvnode run`, in which `N` is replaced by the node's number.
 const TWO_DEBIAN_MACHINES: &str = r#"
     mount -t tmpfs run /run
     ip link add lan type bridge; ip address add 10.0.0.9/24 dev lan; ip link set lan up
@@ -61,10 +62,10 @@ const TWO_DEBIAN_MACHINES: &str = r#"
 "#;
 
 #[test]
-fn nodes_with_tls_form_a_cluster_although_their_own_names_are_on_loopback() {
+fn tls_nodes_form_a_cluster_although_their_host_names_resolve_to_loopback() {
     if host::lacks(
         "netns",
-        "nodes_with_tls_form_a_cluster_although_their_own_names_are_on_loopback",
+        "tls_nodes_form_a_cluster_although_their_host_names_resolve_to_loopback",
     ) {
         return;
     }
@@ -81,8 +82,8 @@ fn nodes_with_tls_form_a_cluster_although_their_own_names_are_on_loopback() {
 }
 
 #[test]
-fn nodes_without_tls_stay_on_loopback_and_say_why_nobody_reaches_them() {
-    if host::lacks("netns", "nodes_without_tls_stay_on_loopback_and_say_why_nobody_reaches_them") {
+fn nodes_without_tls_warn_if_their_host_names_resolve_to_loopback() {
+    if host::lacks("netns", "nodes_without_tls_warn_if_their_host_names_resolve_to_loopback") {
         return;
     }
     run_isolated(&format!(
@@ -177,8 +178,8 @@ fn config_check_names_each_address_that_cannot_work() {
 }
 
 #[test]
-fn config_check_names_a_mistyped_member_of_an_initialised_directory() {
-    if host::lacks("userns", "config_check_names_a_mistyped_member_of_an_initialised_directory") {
+fn config_check_warns_of_an_unresolvable_member_in_a_data_directory() {
+    if host::lacks("userns", "config_check_warns_of_an_unresolvable_member_in_a_data_directory") {
         return;
     }
     run_isolated(
@@ -190,8 +191,8 @@ fn config_check_names_a_mistyped_member_of_an_initialised_directory() {
 }
 
 #[test]
-fn a_node_stays_on_loopback_if_its_port_is_in_use_at_another_address() {
-    if host::lacks("userns", "a_node_stays_on_loopback_if_its_port_is_in_use_at_another_address") {
+fn a_node_binds_only_loopback_if_its_port_is_taken_at_another_address() {
+    if host::lacks("userns", "a_node_binds_only_loopback_if_its_port_is_taken_at_another_address") {
         return;
     }
     run_isolated(
@@ -209,8 +210,8 @@ fn a_node_stays_on_loopback_if_its_port_is_in_use_at_another_address() {
 }
 
 #[test]
-fn a_node_that_may_be_behind_a_proxy_is_only_warned_about_loopback() {
-    if host::lacks("userns", "a_node_that_may_be_behind_a_proxy_is_only_warned_about_loopback") {
+fn config_check_only_warns_of_loopback_if_a_proxy_may_hold_the_port() {
+    if host::lacks("userns", "config_check_only_warns_of_loopback_if_a_proxy_may_hold_the_port") {
         return;
     }
     // A node under another program name stands in for the proxy.
@@ -227,8 +228,8 @@ fn a_node_that_may_be_behind_a_proxy_is_only_warned_about_loopback() {
 }
 
 #[test]
-fn a_node_that_has_moved_to_loopback_is_only_warned() {
-    if host::lacks("userns", "a_node_that_has_moved_to_loopback_is_only_warned") {
+fn config_check_only_warns_if_an_existing_node_listens_on_loopback() {
+    if host::lacks("userns", "config_check_only_warns_if_an_existing_node_listens_on_loopback") {
         return;
     }
     run_isolated(
@@ -240,10 +241,10 @@ fn a_node_that_has_moved_to_loopback_is_only_warned() {
 }
 
 #[test]
-fn status_asks_the_packaged_node_only_if_the_default_address_does_not_serve() {
+fn status_falls_back_to_the_node_in_etc_kvnode_only_if_the_default_endpoint_fails() {
     if host::lacks(
         "userns",
-        "status_asks_the_packaged_node_only_if_the_default_address_does_not_serve",
+        "status_falls_back_to_the_node_in_etc_kvnode_only_if_the_default_endpoint_fails",
     ) {
         return;
     }

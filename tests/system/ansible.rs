@@ -8,8 +8,8 @@ use tests::{CommandOutput, host, programs, unique};
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/ansible");
 
 #[test]
-fn the_decisions_of_the_ansible_role_pass_their_unit_tests() {
-    if host::lacks("ansible", "the_decisions_of_the_ansible_role_pass_their_unit_tests") {
+fn the_python_unit_tests_of_the_ansible_role_pass() {
+    if host::lacks("ansible", "the_python_unit_tests_of_the_ansible_role_pass") {
         return;
     }
     let mut python = Command::new("/usr/bin/python3");

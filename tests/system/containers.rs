@@ -1,5 +1,5 @@
-//! Tests the files for containers in packaging/. `cargo xtask soak` runs their other commands, and
-//! the manifests on a real Kubernetes.
+//! Tests the Dockerfiles, the Compose file and the Kubernetes manifests in packaging/.
+//! `cargo xtask soak` has the longer scenarios, including those on a real Kubernetes.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
@@ -8,7 +8,8 @@ use tests::cli::LONG_TIMEOUT;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, host, process, programs, unique};
 
-/// The script that runs docs/operate/containers.md with a Docker Engine of its own.
+/// The script that starts a private Docker Engine, and runs the commands of
+/// docs/operate/containers.md against it.
 const DOCKER_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/containers/docker.sh");
 
 #[test]
@@ -27,12 +28,13 @@ fn compose_founds_a_cluster_that_survives_a_kill_and_is_restored_from_a_backup()
     CommandOutput::run(script, b"").expect_code(0);
 }
 
-/// The engine's files and networks are in namespaces, which end with their last process. A control
-/// group cannot be removed before its processes have ended.
+/// Kills the script that runs the tests' Docker Engine, and waits until its control groups are
+/// gone. That also proves that the engine has ended, because a control group with processes cannot
+/// be removed. Its files and networks vanish with its namespaces.
 #[test]
 #[ignore = "full tier"]
-fn a_killed_test_leaves_no_engine_and_no_control_group_behind() {
-    if host::lacks("docker", "a_killed_test_leaves_no_engine_and_no_control_group_behind") {
+fn a_killed_docker_test_leaves_no_engine_or_control_group_behind() {
+    if host::lacks("docker", "a_killed_docker_test_leaves_no_engine_or_control_group_behind") {
         return;
     }
     let mut script = programs::command(DOCKER_SCRIPT);
@@ -51,10 +53,11 @@ fn a_killed_test_leaves_no_engine_and_no_control_group_behind() {
     wait_until("its control groups are gone", WAIT_MAX, || !has_groups());
 }
 
-/// A container cannot see the processes of another one, as under `docker compose run`.
+/// Starts a second node on a data directory that is in use, in its own PID namespace. As under
+/// `docker compose run`, it cannot see the process that holds the directory's lock.
 #[test]
-fn a_node_says_if_another_container_uses_its_directory() {
-    if host::lacks("userns", "a_node_says_if_another_container_uses_its_directory") {
+fn a_node_refuses_a_data_directory_that_another_container_uses() {
+    if host::lacks("userns", "a_node_refuses_a_data_directory_that_another_container_uses") {
         return;
     }
     let cluster = Cluster::start(1);
@@ -65,7 +68,7 @@ fn a_node_says_if_another_container_uses_its_directory() {
 }
 
 #[test]
-fn both_dockerfiles_make_the_same_image() {
+fn the_source_and_release_dockerfiles_have_the_same_final_stage() {
     let last_stage = |dockerfile: &'static str| dockerfile.rsplit_once("FROM scratch").unwrap().1;
     let compiling = last_stage(include_str!("../../packaging/Dockerfile"));
     let release = last_stage(include_str!("../../packaging/release.Dockerfile"));
@@ -73,7 +76,7 @@ fn both_dockerfiles_make_the_same_image() {
 }
 
 #[test]
-fn the_container_files_and_their_pages_name_the_image_of_this_version() {
+fn the_image_tags_in_the_container_files_and_docs_match_the_crate_version() {
     let files = [
         ("kvraft:", include_str!("../../packaging/compose.yaml")),
         ("newTag: ", include_str!("../../packaging/kubernetes/kustomization.yaml")),
@@ -91,8 +94,8 @@ fn the_container_files_and_their_pages_name_the_image_of_this_version() {
     }
 }
 
-/// Runs the commands, variables, mounts and probes of the manifests in namespaces, which needs no
-/// Kubernetes. See `manifests.sh`.
+/// Imitates Kubernetes with Linux namespaces: `manifests.sh` runs the containers' commands and
+/// probes with the variables and mounts that the manifests give them.
 #[test]
 fn the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster() {
     let name = "the_kubernetes_stateful_set_can_bootstrap_restore_and_scale_up_a_cluster";

@@ -175,8 +175,8 @@ fn the_documented_commands_undo_a_mistake_and_restore_a_cluster_from_its_archive
 }
 
 #[test]
-fn the_archive_service_cannot_read_the_private_key_and_stops_at_wrong_settings() {
-    let name = "the_archive_service_cannot_read_the_private_key_and_stops_at_wrong_settings";
+fn the_archive_service_cannot_read_the_decryption_key_and_fails_on_bad_settings() {
+    let name = "the_archive_service_cannot_read_the_decryption_key_and_fails_on_bad_settings";
     if host::lacks("systemd", name) {
         return;
     }
@@ -245,8 +245,8 @@ fn config_check_and_doctor_use_the_files_and_user_of_the_systemd_service() {
 }
 
 #[test]
-fn the_backup_service_ignores_the_settings_file_of_the_system() {
-    if host::lacks("systemd", "the_backup_service_ignores_the_settings_file_of_the_system") {
+fn the_backup_service_works_although_etc_kvcli_toml_is_unreadable() {
+    if host::lacks("systemd", "the_backup_service_works_although_etc_kvcli_toml_is_unreadable") {
         return;
     }
     let machine = Machine::with_services();
@@ -361,8 +361,8 @@ fn make_next_version(machine: &Machine) {
 
 #[test]
 #[ignore = "full tier"]
-fn an_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_with_its_key() {
-    let name = "an_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_with_its_key";
+fn a_package_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_and_key() {
+    let name = "a_package_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_and_key";
     if host::lacks("systemd", name) {
         return;
     }

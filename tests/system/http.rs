@@ -78,8 +78,8 @@ fn a_node_without_a_majority_fails_readyz_but_passes_livez() {
 }
 
 #[test]
-fn a_node_without_a_majority_confirms_no_lock_and_a_retry_survives_a_restart_of_all() {
-    if host::lacks("curl", "a_node_without_a_majority_confirms_no_lock") {
+fn an_http_lock_check_needs_a_majority_and_a_retry_after_a_restart_gets_the_same_lock() {
+    if host::lacks("curl", "an_http_lock_check_needs_a_majority") {
         return;
     }
     let mut cluster = start(3);

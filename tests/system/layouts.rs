@@ -6,11 +6,12 @@ use tests::machine::{Machine, shell_blocks};
 use tests::wait::{WAIT_MAX, wait_until};
 
 const PAGE: &str = include_str!("../../docs/operate/layouts.md");
-/// The state of the shell in which the page's reader types its commands.
+/// Shell commands that set the working directory and endpoints that the commands of layouts.md
+/// assume.
 const SHELL: &str = "cd /srv; export KVCLI_ENDPOINTS=10.0.0.1,10.0.0.2,10.0.0.3";
 
-/// Returns the `sh` blocks of a section and its subsections. Panics unless there are `COUNT`, so
-/// that no block is left out.
+/// Returns the `sh` code blocks of the section `heading` in layouts.md, including its subsections.
+/// Panics unless there are exactly `COUNT`, so that no block goes untested.
 fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
     let section = PAGE.split("\n## ").find(|text| text.starts_with(heading)).expect("a section");
     Vec::from_iter(shell_blocks(section)).try_into().expect("so many blocks")
@@ -95,7 +96,7 @@ fn a_learner_serves_reads_and_a_failover_to_it_loses_only_what_had_not_reached_i
     assert_eq!(exit_code(&machine, "kvcli get late"), 1);
 }
 
-/// Starts the second cluster of the page, with a single node.
+/// A script that starts the single-node cluster to which layouts.md moves an application.
 const NEW_CLUSTER: &str = "ip address add 10.0.1.1/32 dev lo
     mkdir app-cluster; cd app-cluster
     kvnode certs init --cluster a1=10.0.1.1:7217

@@ -42,9 +42,11 @@ fn expect_all(client: &mut Client, prefix: &str, count: usize, len: usize) {
     }
 }
 
-/// The keys to restore sort before those to remove, and are too many for one transaction.
+/// Deletes the keys below `app/`, fills the store with keys below `junk/`, and reverts both. The
+/// revert needs several transactions, and must free space before it restores `app/`, although those
+/// keys sort first.
 #[test]
-fn du_shows_what_has_filled_a_store_and_a_large_revert_empties_it() {
+fn du_shows_what_has_filled_a_store_and_a_large_revert_succeeds_although_it_is_full() {
     let mut cluster = Cluster::prepare(1);
     cluster.run_args.extend(["--max-data-bytes", "1MiB"].map(String::from));
     cluster.start_all();

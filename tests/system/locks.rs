@@ -233,7 +233,7 @@ fn a_lock_stays_mutually_exclusive_while_leaders_are_killed() {
 }
 
 #[test]
-fn the_command_of_a_lock_inherits_the_settings_file() {
+fn kvcli_lock_passes_its_config_path_to_the_command_in_the_environment() {
     let cluster = Cluster::start(1);
     let file = cluster.path().join("staging.toml").display().to_string();
     std::fs::write(&file, "").expect("a file");

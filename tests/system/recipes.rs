@@ -12,7 +12,8 @@ fn run(heading: &str, then: &str) -> String {
     run_from(SHELL, heading, then)
 }
 
-/// Runs the recipe under `heading` in the shell and, if that is installed, in Python.
+/// Runs the shell recipe under `heading` and, if Python is installed, its Python version, each
+/// followed by the commands `then`. Returns the output of each run.
 fn run_both(heading: &str, then: &str) -> Vec<String> {
     let python = (!host::lacks("python", heading)).then(|| run_from(PYTHON, heading, then));
     python.into_iter().chain([run(heading, then)]).collect()
@@ -72,7 +73,8 @@ fn the_queue_recipe_gives_each_job_to_exactly_one_consumer() {
 
 const AWAIT_EMPTY_QUEUE: &str = "until [ -z \"$(kvcli scan queue/)\" ]; do sleep 0.01; done";
 
-/// The first attempt of the job kills the process that holds its lock. No key changes after that.
+/// The job kills its consumer on the first attempt. No key changes after that, so another
+/// consumer must take over without being woken by a write to the queue.
 #[test]
 #[ignore = "full tier"]
 fn an_idle_consumer_of_the_queue_recipe_takes_over_the_job_of_a_dead_one() {
@@ -97,7 +99,7 @@ fn the_transfer_recipe_does_not_overdraw_an_account() {
 }
 
 #[test]
-fn the_rendering_recipe_repeats_a_failed_reload_without_another_change() {
+fn the_rendered_configuration_recipe_retries_a_failed_reload_without_a_further_write() {
     let then = "until grep -q db1:80 output; do sleep 0.01; done
         echo '! mkdir failed && cat app.conf' > reload.sh
         kvcli put app/host db2
@@ -115,7 +117,7 @@ fn the_python_counter_recipe_counts_up_from_1() {
 }
 
 #[test]
-fn a_leader_of_the_python_election_recipe_stops_when_its_lock_passes_on() {
+fn a_leader_of_the_python_election_recipe_stops_when_it_loses_its_lock() {
     if host::lacks("python", "a_leader_of_the_python_election_recipe_stops") {
         return;
     }

@@ -167,14 +167,16 @@ fn record(dir: &Path) {
     std::fs::remove_file(dir.join("n1/lock")).expect("it can be removed");
 }
 
-/// Returns the command `kvarchive` with these words, in the folder of a version.
+/// Returns a `kvarchive` command with the space-separated arguments `words`. It runs in `version`,
+/// the directory of one version's files in `tests/compat`.
 fn kvarchive(version: &Path, words: &str) -> Command {
     let mut command = programs::command(programs::all().join("kvarchive"));
     command.args(words.split(' ')).current_dir(version);
     command
 }
 
-/// Starts an encrypted archive in `dir`, and waits for its base.
+/// Starts `kvarchive run`, which writes an encrypted archive and its key to `dir`, and waits until
+/// the archive has its first base.
 fn start_archiver(cluster: &Cluster, dir: &Path) -> Child {
     let key = CommandOutput::run(kvarchive(dir, "keygen archive.key"), b"").expect_code(0).stdout;
     let mut command = kvarchive(dir, "run archive --token-file root.token");
@@ -187,7 +189,8 @@ fn start_archiver(cluster: &Cluster, dir: &Path) -> Child {
     archiver
 }
 
-/// Checks that the recorded archive replays with equal digests, and ends with the keys of `dump`.
+/// Checks that a backup can be extracted without warnings from the archive saved in the directory
+/// `version`, and that its keys equal `dump`, the output of `kvcli dump`.
 fn extract_and_compare(version: &Path, dump: &str) {
     let extract = kvarchive(version, "extract archive - --key-file archive.key");
     let extracted = CommandOutput::run(extract, b"").expect_code(0);

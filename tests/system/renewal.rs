@@ -17,8 +17,8 @@ fn files(secure: &Secure) -> BTreeMap<String, Vec<u8>> {
     entries.map(file).collect()
 }
 
-/// Runs `kvnode certs renew`, and returns its output with the names of the certificates that it has
-/// renewed. Asserts that it has changed the files of exactly these, and no key.
+/// Runs `kvnode certs renew`, and returns its output and the names of the certificates that it has
+/// renewed. Asserts that exactly their `.crt` and `.pem` files have changed, and no private key.
 fn renew(secure: &Secure, args: &[&str]) -> (CommandOutput, Vec<String>) {
     let before = files(secure);
     let ran = secure.try_certs([&["renew"], args].concat());
@@ -34,7 +34,8 @@ fn renew(secure: &Secure, args: &[&str]) -> (CommandOutput, Vec<String>) {
     (ran, renewed)
 }
 
-/// Returns what a certificate says about its owner.
+/// Describes the certificate `name` in one line: its user, its hosts, and whether it is for a node,
+/// for servers and for clients.
 fn owner(secure: &Secure, name: &str) -> String {
     let chain = tls::certificates(&secure.certs.join(format!("{name}.crt"))).expect("a file");
     let it = tls::Certificate::parse(&chain[0]).expect("a certificate");
@@ -61,7 +62,7 @@ fn a_renewal_keeps_the_hosts_purposes_and_key_of_each_certificate() {
 }
 
 #[test]
-fn a_certificate_names_each_host_once() {
+fn a_certificate_lists_a_host_once_even_if_it_was_given_twice() {
     let secure = Secure::prepare(1);
     secure.certs(["node", "db1", "db1", "10.0.0.1", "DB1", "10.0.0.1"]);
     assert_eq!(
@@ -71,7 +72,7 @@ fn a_certificate_names_each_host_once() {
 }
 
 #[test]
-fn only_the_certificates_that_are_named_and_due_are_renewed() {
+fn certs_renew_selects_certificates_by_name_and_by_expiry_and_refuses_unknown_names() {
     let secure = Secure::prepare(2);
     assert_eq!(renew(&secure, &["node-n2"]).1, ["node-n2"]);
     assert_eq!(renew(&secure, &["--expiring-within=366d", "node-n1"]).1, ["node-n1"]);
@@ -120,10 +121,10 @@ fn a_revoked_key_is_refused_even_if_its_certificate_was_deleted() {
 }
 
 #[test]
-fn the_documented_revocation_covers_a_certificate_that_was_renewed_since() {
+fn the_documented_revocation_covers_both_the_old_and_the_renewed_certificate() {
     if host::lacks(
         "openssl",
-        "the_documented_revocation_covers_a_certificate_that_was_renewed_since",
+        "the_documented_revocation_covers_both_the_old_and_the_renewed_certificate",
     ) {
         return;
     }
@@ -142,8 +143,8 @@ fn the_documented_revocation_covers_a_certificate_that_was_renewed_since() {
 }
 
 #[test]
-fn a_new_file_never_drops_a_revocation_of_a_trusted_ca() {
-    if host::lacks("openssl", "a_new_file_never_drops_a_revocation_of_a_trusted_ca") {
+fn reissuing_a_pem_file_is_refused_if_it_would_drop_a_revocation() {
+    if host::lacks("openssl", "reissuing_a_pem_file_is_refused_if_it_would_drop_a_revocation") {
         return;
     }
     let secure = Secure::prepare(1);

@@ -49,7 +49,8 @@ impl Secure {
         self.try_certs(args).expect_code(0)
     }
 
-    /// Runs `kvnode certs` in the directory of the certificates, and accepts any exit code.
+    /// Runs `kvnode certs` with `args` on this cluster's certificate directory, and accepts any
+    /// exit code.
     pub(crate) fn try_certs<A: AsRef<OsStr>>(
         &self,
         args: impl IntoIterator<Item = A>,

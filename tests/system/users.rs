@@ -441,7 +441,9 @@ fn a_lagging_follower_does_not_reject_a_new_access_token_as_invalid() {
     );
 }
 
-/// Sends an HTTP request with a fixed idempotency key to a node, as the user with this token.
+/// Sends an HTTP request to `address` as the user whose access token is in the file `token`, and
+/// returns the raw response. `line` is the method and path. Every request has the same idempotency
+/// key.
 fn http_as(address: &str, token: &Path, line: &str, body: &str) -> String {
     let token = std::fs::read_to_string(token).expect("the token");
     let fields = format!("Authorization: Bearer {}\r\nIdempotency-Key: same", token.trim());
@@ -453,7 +455,7 @@ fn http_as(address: &str, token: &Path, line: &str, body: &str) -> String {
 }
 
 #[test]
-fn roles_and_the_audit_log_cover_each_http_write_and_users_share_no_idempotency_keys() {
+fn http_writes_are_authorised_and_audited_and_idempotency_keys_are_per_user() {
     let mut cluster = Cluster::prepare(1);
     let audit = cluster.path().join("audit");
     cluster.run_args.push(format!("--audit-log={}", audit.display()));

@@ -5,11 +5,15 @@
 pub const KEY_LEN_MAX: usize = 64 << 10;
 /// Longest value, in bytes, also after appends.
 pub const VALUE_LEN_MAX: usize = 3 << 19;
-/// The memory that is counted for each key besides its own bytes and its value. It suffices for a
-/// key that is alone in its leaf of the map. Most keys need a sixth of this. The separator of a
-/// leaf is not counted: keys of many KiB that differ only at their ends take twice their length.
+/// The bytes of memory that are counted for each key, on top of the lengths of the key and its
+/// value.
+///
+/// This covers the worst case, a key that is alone in a leaf of the tree that stores the keys; most
+/// keys need a sixth of it. The key prefixes that separate the leaves are not counted, so keys of
+/// many KiB that differ only at their ends really take twice their length.
 pub const KEY_BYTES: u64 = 192;
-/// The extra memory that is counted for a key with a lease, besides a second copy of the key.
+/// The extra bytes of memory that are counted for a key with a lease, on top of a second copy of
+/// the key.
 pub const LEASED_KEY_BYTES: u64 = 64;
 /// The maximum number of sessions that the state machine keeps. Beyond it, the longest idle one is
 /// evicted.

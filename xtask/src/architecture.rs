@@ -1,5 +1,4 @@
-//! The processor architectures that programs can be built for, and the tools that this takes if the
-//! machine has another one.
+//! The processor architectures that kvraft can be built for, and the tools for cross-compiling.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -16,14 +15,16 @@ pub(crate) struct Architecture(&'static str);
 pub(crate) const NATIVE: Architecture = Architecture(std::env::consts::ARCH);
 pub(crate) const ARM64: Architecture = Architecture("aarch64");
 pub(crate) const X86_64: Architecture = Architecture("x86_64");
-/// The architectures of a release. Any other one can only be built on a machine of its own kind.
+/// The architectures for which a release has packages. Any other can only be built natively.
 pub(crate) const RELEASED: [Architecture; 2] = [ARM64, X86_64];
 
-/// The name under which `tests/judges/install.sh` unpacks Debian's Rust for arm64.
+/// The name of Debian's Rust toolchain for arm64 in `tests/judges/install.sh`, and of the directory
+/// into which that script unpacks it.
 const DEBIANS_RUST: &str = "rust-arm64";
 
 impl Architecture {
-    /// Returns the architecture of a Rust target. Fails if there are no packages for that target.
+    /// Returns the architecture of a Rust target triple. Fails unless it is the GNU/Linux triple of
+    /// a released architecture or of this machine's.
     pub(crate) fn from_target(target: &str) -> Result<Architecture> {
         let found = RELEASED.into_iter().chain([NATIVE]).find(|known| known.target() == target);
         found.with_context(|| format!("use {}", RELEASED.map(Architecture::target).join(" or ")))
@@ -33,12 +34,13 @@ impl Architecture {
         self.0
     }
 
-    /// Returns the name of Rust's target.
+    /// Returns the Rust target triple, such as `aarch64-unknown-linux-gnu`.
     pub(crate) fn target(self) -> String {
         format!("{}-unknown-linux-gnu", self.0)
     }
 
-    /// Returns the name in Debian's packages, or `None` if only the missing `dpkg` knows it.
+    /// Returns Debian's name for this architecture, such as `amd64`. For one that is not released,
+    /// it asks `dpkg`, and returns `None` if that fails.
     pub(crate) fn debian_name(self) -> Option<String> {
         match self {
             ARM64 => Some("arm64".to_owned()),
@@ -47,8 +49,8 @@ impl Architecture {
         }
     }
 
-    /// Returns the program that does the work of a GNU tool, such as `gcc` or `strip`, for this
-    /// architecture.
+    /// Returns the command name of the GNU tool `name` for this architecture, such as `gcc`
+    /// natively or `aarch64-linux-gnu-gcc` when cross-compiling.
     pub(crate) fn tool(self, name: &str) -> String {
         if self == NATIVE { name.to_owned() } else { format!("{}-linux-gnu-{name}", self.0) }
     }
@@ -76,8 +78,8 @@ impl Architecture {
         }
     }
 
-    /// Returns a Rust compiler that has the standard library for this architecture: the usual one,
-    /// or else the one that [`Architecture::install_tools`] has unpacked.
+    /// Returns a `rustc` that has the standard library for this architecture: the default one, or
+    /// else the one that [`Architecture::install_tools`] has unpacked. `None` if neither has it.
     pub(crate) fn rustc(self) -> Option<String> {
         let usual = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
         let unpacked = judges_dir().join(DEBIANS_RUST).join("rustc").display().to_string();
@@ -111,8 +113,8 @@ impl Architecture {
         missing
     }
 
-    /// Fails if this machine lacks tools to pack programs of this architecture, or to build them if
-    /// `must_build`. The error has the commands that install all of them.
+    /// Fails if this machine lacks the tools to package programs of this architecture or, with
+    /// `must_build`, to compile them. The error lists the commands that install the missing tools.
     pub(crate) fn check_tools(self, must_build: bool) -> Result<()> {
         let mut commands = Vec::new();
         if must_build && self.rustc().is_none() {
@@ -131,7 +133,8 @@ impl Architecture {
         Ok(())
     }
 
-    /// Installs the tools for this architecture. Fails without root or apt-get.
+    /// Installs the missing tools to cross-compile and emulate this architecture. Installing Debian
+    /// packages needs root and `apt-get`.
     pub(crate) fn install_tools(self) -> Result<()> {
         shell::install(self.missing_packages().iter().map(String::as_str))?;
         if self.rustc().is_some() {
@@ -146,7 +149,8 @@ impl Architecture {
         shell::run(script.arg(judges_dir()).arg(DEBIANS_RUST))
     }
 
-    /// Fails if `program` is unreadable, or was built for another architecture of a release.
+    /// Checks that the ELF file `program` is for this architecture. Fails if it is unreadable or
+    /// for a different one; architectures other than x86-64 and arm64 are not recognised, and pass.
     pub(crate) fn check_program(self, program: &Path) -> Result<()> {
         let mut header = [0; 20];
         std::fs::File::open(program)
@@ -179,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_target_is_refused_with_the_known_ones() {
+    fn an_unsupported_target_triple_is_refused_with_a_list_of_the_supported_ones() {
         assert_eq!(Architecture::from_target("aarch64-unknown-linux-gnu").unwrap(), ARM64);
         for target in ["arm64", "aarch64-unknown-linux-musl", "aarch64-apple-darwin", ""] {
             assert_eq!(
@@ -201,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_of_another_architecture_is_refused_with_its_target() {
+    fn a_program_of_another_architecture_is_refused_and_the_error_names_the_target_option_to_use() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("kvnode");
         std::fs::write(&program, b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0\x02\0\xb7\0").unwrap();

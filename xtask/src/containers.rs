@@ -1,5 +1,5 @@
-//! The parts of `cargo xtask soak` that run the pages on containers and Kubernetes with real
-//! engines. Their scripts are in `tests/containers`.
+//! The jobs of `cargo xtask soak` that run the documentation's commands for containers and
+//! Kubernetes against the real tools. Their scripts are in `tests/containers`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,7 +9,7 @@ use test_support::host;
 
 use crate::{cargo, release, root, shell, target_dir};
 
-/// Where `docker` finds the plugin for `docker compose`, if it does not come from a package.
+/// The system-wide path at which the `docker compose` plugin is installed if the machine has none.
 const COMPOSE_PLUGIN: &str = "/usr/local/lib/docker/cli-plugins/docker-compose";
 
 /// Installs the plugin for `docker compose`, unless the machine has one.
@@ -36,7 +36,8 @@ pub(crate) fn install_rclone() -> Result<()> {
     shell::run(Command::new("install").arg("-D").arg(rclone).arg("/usr/local/bin/rclone"))
 }
 
-/// Installs what a part needs besides Docker. Kubernetes is left out if `micromamba` is missing.
+/// Installs what the soak job `part` needs besides Docker. Skips the downloads for `kubernetes` if
+/// `micromamba` is missing.
 pub(crate) fn install(part: &str) -> Result<()> {
     install_compose()?;
     if part == "image" {
@@ -48,7 +49,7 @@ pub(crate) fn install(part: &str) -> Result<()> {
     download(downloads(part))
 }
 
-/// Returns the reason if this machine or this git clone cannot run a part.
+/// Returns why this machine or this git clone cannot run the soak job `part`, or `None` if it can.
 pub(crate) fn obstacle(part: &str) -> Option<String> {
     if let Some(need) = host::unmet_need("docker") {
         return Some(format!("needs {need}"));
@@ -64,7 +65,7 @@ pub(crate) fn obstacle(part: &str) -> Option<String> {
     }
 }
 
-/// Runs the part `image`, which compiles in a container.
+/// Runs the soak job `image`, which builds the container image by compiling kvraft in a container.
 pub(crate) fn compile_image() -> Result<()> {
     // The container has no network.
     shell::run(cargo().args(["fetch", "--locked"]))?;
@@ -73,7 +74,8 @@ pub(crate) fn compile_image() -> Result<()> {
     shell::run(script("docker.sh").arg("image").env("RUST", rust.trim()).env("CRATES", crates))
 }
 
-/// Runs a script with the tarball of this version, and the programs of the last release.
+/// Runs the script `name` of `tests/containers`. First builds what it gets in its environment: this
+/// version's packages (`DIST`), and the last release's programs (`OLD`).
 pub(crate) fn run(name: &str, args: &[&str]) -> Result<()> {
     let dist = target_dir().join("dist");
     shell::run(cargo().args(["xtask", "dist"]).arg(&dist))?;
@@ -86,7 +88,8 @@ fn script(name: &str) -> Command {
     script
 }
 
-/// Returns the names of what `tests/judges/install.sh` must fetch for a part.
+/// Returns the names of the downloads that `tests/judges/install.sh` must fetch for the soak job
+/// `part`.
 fn downloads(part: &str) -> &'static [&'static str] {
     match part {
         "image" => &["debian"],
@@ -99,7 +102,7 @@ fn download(names: &[&str]) -> Result<()> {
     shell::run(Command::new(root().join("tests/judges/install.sh")).arg(tools()).args(names))
 }
 
-/// Returns the directory for the downloads.
+/// Returns the directory into which `tests/judges/install.sh` downloads tools.
 fn tools() -> PathBuf {
     target_dir().join("compat")
 }

@@ -108,8 +108,9 @@ fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()
     Ok(())
 }
 
-/// Writes the public CAs into one file for the image, in which `kvarchive` needs them to reach a
-/// bucket. It takes Mozilla's list, because the bundle in `/etc` may have private CAs as well.
+/// Writes the public CA certificates to the file `to`, so that `kvarchive` in the container image
+/// can verify an S3 server. It takes Mozilla's list, because the bundle in `/etc` may have private
+/// CAs as well.
 fn collect_public_cas(to: &Path) -> Result<()> {
     let script = "cat /usr/share/ca-certificates/mozilla/*.crt";
     let bundle = shell::output("sh", &["-c", script]).unwrap_or_default();
@@ -119,7 +120,7 @@ fn collect_public_cas(to: &Path) -> Result<()> {
     write(to, bundle.as_bytes(), 0o644)
 }
 
-/// Returns the file name of a tarball.
+/// Returns the file name of this version's release tarball for `architecture`.
 pub(crate) fn tarball_name(architecture: Architecture) -> String {
     format!("kvraft-{VERSION}-{}-linux.tar.gz", architecture.name())
 }
@@ -129,7 +130,7 @@ fn deb_name(debian_name: &str) -> String {
     format!("kvraft_{VERSION}_{debian_name}.deb")
 }
 
-/// Packs `files` into a tarball in the directory `to`.
+/// Packs the directory `usr` below `files` into the release tarball, in the directory `to`.
 fn pack_tarball(architecture: Architecture, files: &Path, to: &Path) -> Result<()> {
     let tarball = tarball_name(architecture);
     let name = tarball.trim_end_matches(".tar.gz");
@@ -139,7 +140,8 @@ fn pack_tarball(architecture: Architecture, files: &Path, to: &Path) -> Result<(
     shell::run(tar.arg(format!("--transform=s/^usr/{name}/")).arg("usr"))
 }
 
-/// Packs `files` into a Debian package in the directory `to`, unless dpkg is missing.
+/// Packs the tree `files` into a Debian package in the directory `to`, or skips that if dpkg is
+/// missing. `compression` is an option of `dpkg-deb`, such as `-Zxz`.
 fn pack_deb(architecture: Architecture, files: &Path, to: &Path, compression: &str) -> Result<()> {
     let has_dpkg = shell::missing_program("dpkg-deb").is_none();
     let Some(debian_name) = architecture.debian_name().filter(|_| has_dpkg) else {

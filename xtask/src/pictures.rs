@@ -1,5 +1,5 @@
-//! `cargo xtask pictures`: makes the pictures of the documentation that show the player of the
-//! stories. A headless Chromium runs the real player for them.
+//! `cargo xtask pictures`: regenerates the documentation's pictures of `chaos story`, which plays
+//! Raft scenarios in a browser. They are taken from the real player in a headless Chromium.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,11 +8,12 @@ use anyhow::{Context, Result, bail};
 
 use crate::{root, shell, target_dir, workspace};
 
-/// The animation in the README, which shows the first story.
+/// The path of the README's animation, which shows the story `replication`.
 const ANIMATION: &str = "docs/testing/story.svg";
-/// The screenshot on the page about stories.
+/// The path of the player's screenshot, which the documentation of `chaos story` shows.
 const SCREENSHOT: &str = "docs/testing/story.png";
-/// The step of the screenshot, at which an entry is on a majority but is not committed.
+/// The HTML file and step number of the story in the screenshot. At this step an entry is on a
+/// majority, but is not committed.
 const SCREENSHOT_PAGE: &str = "figure-8.html#9";
 
 pub(crate) fn run() -> Result<()> {
@@ -33,7 +34,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Returns an animated SVG image of a story, whose page is in `dir`.
+/// Plays the story in the HTML file `page` of `dir`, and returns it as an animated SVG image.
 fn film(dir: &Path, page: &str) -> Result<String> {
     let story = std::fs::read_to_string(dir.join(page))?;
     let script = include_str!("pictures/film.js");
@@ -50,7 +51,7 @@ fn film(dir: &Path, page: &str) -> Result<String> {
     Ok(format!("{}</svg>\n", &text[start..end]))
 }
 
-/// Returns a command that opens a page of `dir` in a headless Chromium.
+/// Returns a command that opens the HTML file `page` of `dir` in a headless Chromium.
 fn chromium(dir: &Path, page: &str) -> Command {
     let mut chromium = Command::new("chromium");
     // Its sandbox refuses to run as root, and the pages are our own.

@@ -35,7 +35,8 @@ pub(crate) fn build() -> Result<PathBuf> {
     Ok(dir.join("target/release"))
 }
 
-/// Lets the last released version make its own release files, in the directory `to`.
+/// Builds the last release's packages in the directory `to`, with that release's own
+/// `cargo xtask dist`.
 pub(crate) fn pack(to: &Path) -> Result<()> {
     shell::run(cargo_in(&unpack()?).args(["xtask", "dist"]).arg(to))
 }

@@ -31,8 +31,8 @@ const JOBS: [&str; 13] = [
     "image",
     "mutants",
 ];
-/// The names of the load tests, which put real nodes under load on a real disk. All but `archive`
-/// are in the program `soak`.
+/// The names of the load tests, which put real nodes under load on a real disk. The example program
+/// `soak` runs all of them but `archive`, which is a test of `kvarchive`.
 const LOADS: [&str; 15] = [
     "small",
     "large",
@@ -50,7 +50,7 @@ const LOADS: [&str; 15] = [
     "arm64",
     "deployed",
 ];
-/// The script that lets a command start programs for arm64.
+/// The wrapper script under which a command and its children can run arm64 programs, through QEMU.
 const WITH_ARM64: &str = "tests/examples/soak/with-arm64.sh";
 
 pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
@@ -192,8 +192,8 @@ fn run_part(part: &str, seed: u64) -> Result<()> {
     }
 }
 
-/// Makes and checks the release files for arm64, and returns the directory of the programs from the
-/// tarball.
+/// Builds and checks the release packages for arm64, unpacks the tarball, and returns the directory
+/// of its programs.
 fn unpack_arm64() -> Result<PathBuf> {
     let dir = target_dir().join("soak-arm64");
     let quick = false;
@@ -214,7 +214,7 @@ fn schemathesis() -> PathBuf {
     target_dir().join("compat/schemathesis/usr/bin/schemathesis")
 }
 
-/// Returns the name of a part without its `=N`.
+/// Returns the name in an argument of `cargo xtask soak`, without any `=N`: `kills` for `kills=3`.
 fn name_of(part: &str) -> &str {
     part.split_once('=').map_or(part, |(name, _)| name)
 }
@@ -229,7 +229,8 @@ fn build_soak(seed: u64) -> Result<Command> {
     Ok(soak)
 }
 
-/// Creates the directory for the files of a load test, which is on a real disk.
+/// Creates and returns the directory for a load test's files: `TMPDIR`, or else `target/tmp`. It
+/// does not default to `/dev/shm`, because load tests need a real disk.
 fn disk_dir() -> Result<PathBuf> {
     let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
     std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;

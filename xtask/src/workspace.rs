@@ -39,14 +39,14 @@ pub(crate) fn target_dir() -> PathBuf {
     }
 }
 
-/// Returns the directory in which Cargo keeps the crates that it has downloaded.
+/// Returns Cargo's home directory, which holds the downloaded crates: `CARGO_HOME` or `~/.cargo`.
 pub(crate) fn cargo_home() -> Result<PathBuf> {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).context("no HOME")
 }
 
-/// The packages that the demo's build selects. With `kvarchive`, Cargo would download its many
-/// dependencies, and compile those that its features add to the crates of the other programs.
+/// The Cargo options that select the packages for the demo's build. They exclude `kvarchive`, which
+/// would make Cargo download its many dependencies, and compile extra features of shared crates.
 pub(crate) const DEMO_PACKAGES: &str = "--workspace --exclude=kvarchive";
 
 /// Builds programs with a profile of `Cargo.toml`, and returns their directory.
@@ -57,7 +57,8 @@ pub(crate) fn build(profile: &str, programs: &[&str]) -> Result<PathBuf> {
     build_from("--workspace", profile, programs)
 }
 
-/// Builds programs as [`build`] does, but selects the `packages` that these options of Cargo name.
+/// Builds `programs` with a Cargo profile, and returns their directory. `packages` holds the Cargo
+/// options that select the packages, such as `--workspace`, separated by spaces.
 pub(crate) fn build_from(packages: &str, profile: &str, programs: &[&str]) -> Result<PathBuf> {
     let mut command = cargo();
     command.args(["build", "--profile", profile]).args(packages.split(' '));

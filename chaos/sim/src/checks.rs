@@ -47,7 +47,8 @@ pub(crate) struct Checker {
     acknowledged: Index,
     /// Pending reads, each with the highest acknowledged log position at the time of the request.
     reads: BTreeMap<(NodeId, ClientId, u64), Index>,
-    /// Pending reads of the log, each with the position after which entries are wanted.
+    /// Pending requests for log entries (`Query::Log`), each with the position after which entries
+    /// are wanted, or `None` if it asks only for the node's position.
     log_reads: BTreeMap<(NodeId, ClientId, u64), Option<Index>>,
     pub(crate) leader_changes: u64,
     pub(crate) reached: Reached,

@@ -285,7 +285,8 @@ impl Cluster {
         }
     }
 
-    /// Sets the longest delay between a clerk and a node, in a cluster from `in_cloud`.
+    /// Sets the longest usual network delay between a clerk and a node. This is meant for a cluster
+    /// from [`Cluster::in_cloud`].
     pub fn set_client_delay_us(&mut self, us: u64) {
         self.world.plan.workload.delay_us_max = us;
     }

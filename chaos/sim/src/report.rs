@@ -127,18 +127,20 @@ pub struct Report {
 /// Counters of the archivers of a run, and of the replays of what they have read.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ArchiveCounts {
-    /// The number of bases to which entries were applied, with the right result.
+    /// The number of successful replays that applied at least one log entry to a base.
     pub replays: u64,
-    /// The number of replayed writes that ask the key history about a position before their base.
+    /// The number of replayed writes that look up a position before their base in the key history,
+    /// as a revert does.
     pub writes_on_history: u64,
     /// The number of replayed entries that have raised the level.
     pub level_changes: u64,
-    /// The number of replays that have stopped at the level of a later version.
+    /// The number of replays that stopped, as they must, because the level rose above `LEVEL_MAX`.
     pub refusals: u64,
     /// The number of replayed changes of keys that were compared with the model.
     pub changes: u64,
-    /// The number of times that no node had the next entry for an archiver.
+    /// The number of times that an archiver found that its next entry was gone from the nodes'
+    /// logs.
     pub gaps: u64,
-    /// The number of requests for further parts of a base.
+    /// The number of requests for the second or a later part of a base.
     pub later_parts: u64,
 }

@@ -19,7 +19,7 @@ use crate::report::playback::{self, Playback};
 /// written. Timeouts are random, and a script may need some luck with them, such as who is elected.
 const SEEDS_MAX: u64 = 100;
 
-/// The stories, in the order in which a reader should take them.
+/// All stories (scripted demonstrations of Raft), in the recommended reading order.
 pub const STORIES: [Story; 10] = [
     replication::REPLICATION,
     elections::ELECTION,

@@ -266,7 +266,8 @@ fn a_rarely_written_prefix_keeps_its_history_while_that_of_busy_keys_is_trimmed(
     assert!((1..=4).map(|seed| report(seed).old_reads).sum::<u64>() > 10, "inconclusive");
 }
 
-/// Runs fresh seeds with archivers: at least `seed_count`, and more until each count is above 0.
+/// Runs the plans that `draw` makes from fresh seeds, each with two archivers. Runs at least
+/// `seed_count` seeds, and goes on until each of `counts` is above 0. Fails after 200 seeds.
 fn run_archived(seed_count: usize, draw: impl Fn(u64) -> Plan, counts: &[Count]) {
     let first = first_seed();
     println!("seeds from {first} on (again with: KVRAFT_SEED={first})");
@@ -283,7 +284,7 @@ fn run_archived(seed_count: usize, draw: impl Fn(u64) -> Plan, counts: &[Count])
 }
 
 #[test]
-fn replays_from_random_bases_reach_the_clusters_states_under_random_faults() {
+fn archive_replays_from_random_bases_reproduce_the_clusters_state_under_random_faults() {
     let draw = |seed| {
         let profiles = [Profile::Default, Profile::Snapshots, Profile::Damage];
         let mut plan = Plan::draw(seed, 3, profiles[usize::try_from(seed % 3).unwrap()]);
@@ -299,9 +300,10 @@ fn replays_from_random_bases_reach_the_clusters_states_under_random_faults() {
     run_archived(share(40), draw, &counts);
 }
 
-/// The cluster begins with the last release, is upgraded to this version, and then to a later one.
+/// The cluster starts at `LEVEL_MIN`, and is upgraded first to `LEVEL_MAX` and then to a simulated
+/// future version, whose level the replay does not know.
 #[test]
-fn replays_follow_an_upgrade_and_stop_at_the_level_of_a_later_version() {
+fn archive_replays_follow_an_upgrade_but_stop_at_a_level_that_they_do_not_know() {
     let install =
         |level, every_us| Fault::Install { order: vec![1, 2, 0], level, every_us, down_us: 50_000 };
     let draw = |seed| {
@@ -592,10 +594,11 @@ fn a_cluster_recovered_from_a_surviving_disk_refuses_the_old_members() {
     }
 }
 
-/// The level rises while a minority is cut off, so the cluster that is recovered from that minority
-/// has a lower level than the old members, who run on beside it.
+/// The level rises while a minority is cut off. A cluster that is recovered from that minority thus
+/// has a lower level than the old members, which keep running. An old member that is downgraded
+/// must be refused, although its program would support the level of the recovered cluster.
 #[test]
-fn old_members_beside_a_recovered_cluster_need_a_version_for_their_own_level() {
+fn a_downgraded_old_member_is_refused_even_if_the_recovered_cluster_has_a_lower_level() {
     let install = |order, level| Fault::Install { order, level, every_us: 0, down_us: 50_000 };
     let cut_off = |node| Fault::Cut { cut: Cut::Isolate(Target::Node(node)), for_us: 2_000_000 };
     let lost =

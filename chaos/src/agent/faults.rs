@@ -1,4 +1,5 @@
-//! The faults that this host has, each with a deadline that needs no controller.
+//! Injects and undoes faults on the host of a deployed node. Each fault has a deadline at which the
+//! host undoes it, even if the `chaos` that injected it is gone.
 //!
 //! A fault is begun in three steps: its record is written, a *guard* process is started, and only
 //! then the change is made. So whenever the agent dies, whatever it has changed is undone, by the
@@ -24,29 +25,35 @@ use crate::fault::effect::Effect;
 use crate::interrupt::Interrupt;
 use crate::process::uptime_ms;
 
-/// The directory that has a directory for each node, which has one for each fault.
+/// The directory of the fault records. It has a subdirectory for each node, and in that one for
+/// each fault.
 const ROOT: &str = "/run/chaos";
-/// The name of the record in the directory of a fault.
+/// The name of the file in a fault's directory that holds its [`Record`].
 const RECORD: &str = "fault.json";
-/// How long a claim waits for that of a command that is just ending.
+/// How long to wait for a node's lock, in case the `chaos` command that holds it is about to exit.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
 /// How long to wait for another process that is undoing a fault. systemd gives a node five minutes
 /// to start.
 const UNDO_WAIT: Duration = Duration::from_secs(320);
-/// How long the record of an ended fault is kept for the command that has injected it.
+/// How long the record of an ended fault is kept, so that the command that has injected the fault
+/// can still read its effect.
 const KEEP_MS: u64 = 600_000;
-/// How long after its deadline a fault counts as having lost its guard.
+/// How long a fault may outlast its deadline before a starting agent undoes it, on the assumption
+/// that the guard process, which should have done so, has died.
 const OVERDUE_MS: u64 = 1000;
-/// The interval at which a guard reads its record.
+/// The interval at which a fault's guard process checks whether the fault is over or due to be
+/// undone.
 const GUARD_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a guard tries to undo its fault, and the pause between two attempts.
+/// How many times a fault's guard process tries to undo the fault, and the pause between two
+/// attempts.
 const GUARD_ATTEMPTS: usize = 5;
 const GUARD_PAUSE: Duration = Duration::from_secs(5);
 
-/// The part of a fault that one host carries out.
+/// What one host must do for a fault, and for how long. A fault that involves several nodes, such
+/// as a partition, has one `Part` for each.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Part {
-    /// A random number that all parts of the fault share.
+    /// A random id of the fault, which is the same on all hosts that take part in it.
     pub(crate) token: u64,
     /// The description of the whole fault, or `None` for rules that only count packets.
     pub(crate) label: Option<Label>,
@@ -54,7 +61,8 @@ pub(crate) struct Part {
     pub(crate) lasts_ms: u64,
 }
 
-/// What a later command, perhaps on another machine, must know about a fault.
+/// The description of a fault that is stored on its hosts, so that a later `chaos status` or
+/// `chaos heal` can show it, even from another machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Label {
     pub(crate) id: u64,
@@ -73,48 +81,55 @@ pub(crate) enum HostChange {
     Rules(Vec<Rule>),
 }
 
-/// The state of a host's part of a fault.
+/// An agent's report about a fault on its host: how long it has lasted, and what effect it has had
+/// there.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) token: u64,
     pub(crate) label: Option<Label>,
     pub(crate) age_ms: u64,
-    /// The time until the deadline, or `None` if the part has been undone.
+    /// The time until the fault's deadline, or `None` if this host has undone the fault.
     pub(crate) left_ms: Option<u64>,
     pub(crate) effect: Effect,
-    /// The number of packets that each rule has matched.
+    /// The number of packets that each firewall rule of the fault has matched, or `None` for a rule
+    /// that is missing from the firewall.
     pub(crate) packets: Vec<Option<u64>>,
-    /// Why the fault will not be, or was not, what the user has asked for.
+    /// A warning that the fault may differ, or has differed, from what the user asked for, for
+    /// example because something else resumed a paused node.
     pub(crate) warning: Option<String>,
 }
 
-/// The file that describes a host's part of a fault. Times are on the clock of `uptime_ms`.
+/// The content of `fault.json`: all that this host needs to report and undo a fault. Times are on
+/// the clock of `uptime_ms`.
 #[derive(Serialize, Deserialize)]
 struct Record {
     part: Part,
     victim: Option<Victim>,
-    /// The random number in the comments of the firewall rules. The token would not do, because
-    /// nodes that share a host have one firewall for their parts.
+    /// A random number in the comments of this record's firewall rules, by which they are found
+    /// again. The fault's token would not do, because nodes that share a host have the same token
+    /// and the same firewall.
     tag: u64,
-    /// The address on which the node listened for clients. It tells the node from one of another
-    /// cluster that has the same name and port on this host.
+    /// The address on which the node listened for clients when the fault began. It distinguishes
+    /// the node from another cluster's node with the same name and port on this host.
     listener: Option<SocketAddr>,
     began_ms: u64,
-    /// Whether an attempt to undo the part has failed.
+    /// Whether the latest attempt to undo the fault has failed.
     has_failed: bool,
-    /// The time at which the part was undone, and its last report.
+    /// The time at which the fault was undone, and its final report, or `None` while it is active.
     ended: Option<(u64, Report)>,
-    /// Whether a controller has seen the node answer afterwards.
+    /// Whether `chaos` has verified the healing, by seeing the node answer after the fault was
+    /// undone.
     is_closed: bool,
 }
 
-/// The faults of one node.
+/// The faults of one node, as recorded in its directory below `/run/chaos`.
 pub(crate) struct Faults {
     dir: PathBuf,
 }
 
 impl Faults {
-    /// Opens the faults of a node. It also does the work of guards that have been killed.
+    /// Opens or creates the directory of a node's fault records. It also undoes overdue faults,
+    /// whose guard process has died, and deletes the records of faults that ended long ago.
     pub(super) fn of_node(node: &Greeting) -> Result<Faults, Failure> {
         check_root()?;
         let name =
@@ -134,27 +149,31 @@ impl Faults {
         Ok(faults)
     }
 
-    /// Returns the faults of each node that has ever had one on this host since it booted.
+    /// Returns the fault records of each node for which an agent has run on this host since it
+    /// booted.
     pub(crate) fn of_this_host() -> Result<Vec<Faults>, Failure> {
         check_root()?;
         Ok(entries(Path::new(ROOT)).map(|dir| Faults { dir }).collect())
     }
 
-    /// Keeps other controllers from injecting faults, which together could take the majority away.
+    /// Locks the node against other `chaos` commands, because their faults and ours together could
+    /// leave the cluster without a majority. Fails if another command holds the lock.
     pub(super) fn claim(&self) -> Result<Lock, Failure> {
         let lock = lock::take(&self.dir, CLAIM_WAIT).map_err(cannot_use(&self.dir))?;
         let why = "another chaos is injecting faults there: wait for it, or stop it";
         lock.ok_or_else(|| Exit::Inconclusive.with_message(why))
     }
 
-    /// Returns the reports of the faults, except those of a node with another `listener`.
+    /// Returns a report for each recorded fault. If `listener`, the node's address for clients, is
+    /// given, it omits faults recorded for another address, which belong to another cluster.
     pub(crate) fn reports(&self, listener: Option<SocketAddr>) -> Vec<Report> {
         let is_ours = |record: &Record| record.listener.zip(listener).is_none_or(|(a, b)| a == b);
         let records = self.records().map(|(_, record)| record).filter(is_ours);
         records.map(|record| record.report()).collect()
     }
 
-    /// Makes this host's part of a fault. After an error, `end` undoes what was done.
+    /// Injects a fault on this host, after writing its record and starting the guard process that
+    /// undoes it at its deadline. After an error, call `end` to undo what was done.
     pub(super) fn begin(&self, part: Part, node: &Greeting) -> Result<Report, Failure> {
         let found = node.locator.find();
         let victim = match part.change {
@@ -195,14 +214,15 @@ impl Faults {
         Ok(Report { token: record.part.token, warning, ..Report::default() })
     }
 
-    /// Undoes this host's part of a fault, unless it is over, and returns its report. Returns
-    /// `None` if the host knows no such fault. Unless `start` is empty, it replaces the command
-    /// that starts the node, which the user may have corrected meanwhile.
+    /// Undoes the fault `token` on this host, unless it is over, and returns its report. Returns
+    /// `None` if the host knows no such fault. Unless `start` is empty, it replaces the recorded
+    /// command that starts the node, which the user may have corrected meanwhile.
     pub(crate) fn end(&self, token: u64, start: &[String]) -> Result<Option<Report>, Failure> {
         end(&self.dir_of(token), start, |_| true)
     }
 
-    /// Notes that a fault is over for good, and removes its record if it is no longer needed.
+    /// Marks the fault `token` as verified to be healed, and deletes its record if `forgets` is
+    /// set.
     pub(super) fn close(&self, token: u64, forgets: bool) -> Result<(), Failure> {
         let dir = self.dir_of(token);
         let lock = lock_fault(&dir);
@@ -246,8 +266,8 @@ impl Record {
         self.deadline_ms().saturating_sub(uptime_ms())
     }
 
-    /// Returns the last report, if the part is over. It is not over if the node was started, but
-    /// has exited again before anybody saw it answer.
+    /// Returns the fault's final report, or `None` if the fault is not over. An undone fault counts
+    /// as active again if its node has exited before `chaos` saw it answer.
     fn last_report(&self) -> Option<Report> {
         let is_down = |victim: &Victim| victim.successor().is_none();
         let has_relapsed = || !self.is_closed && self.victim.as_ref().is_some_and(is_down);
@@ -290,7 +310,8 @@ impl Record {
         report
     }
 
-    /// Undoes the change, and returns the last report.
+    /// Undoes the fault, by removing its firewall rules or making its node run again, and returns
+    /// the final report.
     fn undo(&self) -> Result<Report, Failure> {
         let mut report = Report { left_ms: None, ..self.report() };
         if let HostChange::Rules(rules) = &self.part.change {
@@ -321,7 +342,9 @@ impl Record {
     }
 }
 
-/// Undoes the fault in `dir` if `is_due` says so, and returns its report if it is over.
+/// Undoes the fault recorded in `dir` if `is_due` says so, and returns its final report, or `None`
+/// if it is not due or has no record. Unless `start` is empty, it replaces the recorded command
+/// that starts the node.
 fn end(
     dir: &Path,
     start: &[String],
@@ -356,7 +379,8 @@ fn lock_fault(dir: &Path) -> Result<Lock, Failure> {
     lock.ok_or_else(|| Exit::Late.with_message("another process is still undoing the fault"))
 }
 
-/// Starts the guard of the fault in `dir`, and waits until it no longer depends on this process.
+/// Starts the guard process, which undoes the fault in `dir` at its deadline, and waits until the
+/// guard is detached from this process and ready.
 fn start_guard(dir: &Path) -> Result<(), Failure> {
     let cannot = |why: String| {
         Exit::Unsupported.with_message(format!("cannot start the process for the deadline: {why}"))
@@ -376,8 +400,8 @@ fn start_guard(dir: &Path) -> Result<(), Failure> {
     Err(cannot(String::from_utf8_lossy(&said).trim().to_owned()))
 }
 
-/// Runs as the guard of the fault in `dir`, which undoes it at its deadline, or when this process
-/// is told to terminate. It exits as soon as the fault is over.
+/// Runs the guard process of the fault in `dir`: undoes the fault at its deadline, or earlier if
+/// this process is told to terminate. Returns as soon as the fault is over.
 pub(crate) fn guard(dir: &Path) -> Result<Exit, Failure> {
     let _ = nix::sys::prctl::set_name(c"chaos-guard"); // only for those who list processes
     let interrupt = Interrupt::catch()?;

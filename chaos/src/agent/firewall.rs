@@ -1,5 +1,6 @@
-//! Rules in this host's firewall. Each names a TCP port of the cluster, so no other traffic is
-//! affected, and has a comment with the tag of its fault, so no other rule is ever removed.
+//! Adds and removes the iptables rules of network faults on the host of a deployed node. Each rule
+//! names a TCP port of the cluster, so no other traffic is affected. It also has a comment with its
+//! fault's *tag*, a random number, so no other rule is ever removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -15,9 +16,9 @@ use crate::host::programs;
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Rule {
     pub(crate) chain: Chain,
-    /// The source address. The unspecified address stands for all of its family.
+    /// The source address. `0.0.0.0` or `::` matches every address of its family.
     pub(crate) from: IpAddr,
-    /// The destination address, of the same family.
+    /// The destination address, of the same IP family as `from`.
     pub(crate) to: IpAddr,
     pub(crate) port: Port,
     pub(crate) action: Action,
@@ -31,22 +32,22 @@ pub(crate) enum Chain {
     Output,
 }
 
-/// The TCP port that a packet must have.
+/// The TCP source or destination port that a firewall rule matches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Port {
     Source(u16),
     Destination(u16),
 }
 
-/// What a rule does with its packets.
+/// What a firewall rule does with the packets that it matches.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Action {
-    /// They are only counted.
+    /// Count the packets, and let them pass.
     Count,
     Drop,
-    /// This share of them is dropped.
+    /// Drop this fraction of the packets, from 0 to 1, at random.
     Lose(f64),
-    /// They are answered by a TCP reset.
+    /// Reject the packets with a TCP reset.
     Reset,
 }
 
@@ -80,7 +81,8 @@ impl Rule {
     }
 }
 
-/// Adds the rules of the fault with this tag before all others, if they could be found again.
+/// Inserts a fault's rules at the top of their chains, with `tag` in their comments. Fails if the
+/// firewall cannot be listed, because the rules could then not be found again.
 pub(super) fn add(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
     let mut batches = BTreeMap::<_, String>::new();
     for (number, rule) in rules.iter().enumerate() {
@@ -124,8 +126,8 @@ pub(super) fn remove(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes a fault's rules from a firewall that cannot be listed. That may have happened after they
-/// were added, or it may be the reason why they were not.
+/// Removes a fault's rules one by one, ignoring missing ones, when the firewall cannot be listed.
+/// Listing may have broken after the rules were added, or may have kept them from being added.
 fn remove_unlisted(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
     for (number, rule) in rules.iter().enumerate() {
         let words = rule.words(&format!("{}{number}", mark(tag)));
@@ -140,7 +142,8 @@ fn remove_unlisted(tag: u64, rules: &[Rule]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the effect of rules that have matched these numbers of packets.
+/// Sums up how many packets a fault has cut, lost and reset. `packets` has the number of packets
+/// that each of `rules` has matched.
 pub(super) fn effect(rules: &[Rule], packets: &[Option<u64>]) -> Effect {
     let mut effect = Effect::default();
     for (rule, packets) in rules.iter().zip(packets) {
@@ -155,31 +158,33 @@ pub(super) fn effect(rules: &[Rule], packets: &[Option<u64>]) -> Effect {
     effect
 }
 
-/// Returns the programs for these rules that are installed. Without its program, no rule of a
-/// family can have been added.
+/// Returns which of `iptables` and `ip6tables` are both needed for `rules` and installed. A missing
+/// program cannot have added any rule.
 fn programs_of(rules: &[Rule]) -> BTreeSet<&'static str> {
     let is_installed = |program: &&str| programs::tool(&format!("{program}-restore")).is_some();
     BTreeSet::from_iter(rules.iter().map(Rule::program)).into_iter().filter(is_installed).collect()
 }
 
-/// Returns the beginning of the comments of a fault's rules. The number of the rule follows.
+/// Returns the prefix of the iptables comments that mark the rules of the fault with this tag. In
+/// each comment, the index of the rule follows.
 fn mark(tag: u64) -> String {
     format!("chaos:{tag:016x}:")
 }
 
-/// Makes these changes at once, and leaves all other rules as they are.
+/// Applies `lines`, which insert or delete rules, atomically with `iptables-restore` or
+/// `ip6tables-restore`, depending on `program`. All other rules stay as they are.
 fn apply(program: &str, lines: &str) -> Result<(), Failure> {
     let input = format!("*filter\n{lines}COMMIT\n");
     let output = programs::run(&format!("{program}-restore"), ["--wait=10", "--noflush"], &input);
     output.map(drop).map_err(failed)
 }
 
-/// A rule as the firewall lists it.
+/// One of a fault's rules, as parsed from the output of `iptables-save`.
 #[derive(PartialEq, Debug)]
 struct Listed {
     number: usize,
     packets: u64,
-    /// The chain and the arguments.
+    /// The rule's chain and arguments, in the form in which `-D` deletes it.
     rule: String,
 }
 
@@ -216,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_rules_with_the_tag_of_a_fault_are_taken_for_its_own() {
+    fn a_listed_firewall_rule_belongs_to_a_fault_only_if_its_comment_has_the_tag_of_that_fault() {
         let ours = "[12:720] -A INPUT -m comment --comment \"chaos:000000000000001f:3\" -j DROP";
         let rule = "INPUT -m comment --comment \"chaos:000000000000001f:3\" -j DROP".to_owned();
         assert_eq!(parse(ours, &mark(0x1f)), Some(Listed { number: 3, packets: 12, rule }));
@@ -225,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_names_one_tcp_port_and_omits_an_unspecified_address() {
+    fn the_iptables_arguments_of_a_rule_name_its_tcp_port_and_omit_an_unspecified_address() {
         let rule = Rule {
             chain: Chain::Input,
             from: [0, 0, 0, 0].into(),

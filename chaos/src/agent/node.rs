@@ -19,20 +19,22 @@ use crate::exit::{Exit, Failure};
 use crate::host::programs;
 use crate::process::Process;
 
-/// The beginning of the name of a node's program.
+/// The prefix of the process name by which a node is recognised.
 const PROGRAM: &str = "kvnode";
 /// How long a process may take to end, to stop or to continue after a signal.
 const SIGNAL_WAIT: Duration = Duration::from_secs(10);
-/// How long a started node may take to listen. It does that before it loads its data.
+/// How long a started node may take to open its port for clients. A node opens it before loading
+/// its data.
 const START_WAIT: Duration = Duration::from_secs(30);
 /// The number of bytes of a failed start's output that an error message quotes.
 const QUOTED_LEN_MAX: u64 = 1000;
-/// The command that turns the watchdog of the packaged unit off until the next reboot.
+/// The shell command, suggested in a warning, that turns off systemd's watchdog for the packaged
+/// `kvnode@` service until the next reboot. The name of the unit must be appended.
 const WATCHDOG_OFF: &str = "install -D -m 0644 /usr/share/kvraft/chaos.conf \
                             /run/systemd/system/kvnode@.service.d/chaos.conf && systemctl \
                             daemon-reload && systemctl restart";
 
-/// The description by which a node's process is found on its host.
+/// The port and addresses by which an agent finds a node's process on its host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Locator {
     /// The node's port for clients.
@@ -43,14 +45,14 @@ pub(crate) struct Locator {
     pub(crate) others: Vec<IpAddr>,
 }
 
-/// A running node, as the controller gets to know it.
+/// A running node's process, as an agent reports it to `chaos`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeProcess {
     pub(crate) process: Process,
     pub(crate) is_paused: bool,
-    /// The service of systemd whose main process it is.
+    /// The systemd service whose main process the node is, if there is one.
     pub(crate) unit: Option<String>,
-    /// All addresses on which it listens, for clients, peers and HTTP.
+    /// All addresses on which the node listens, for clients, peers and HTTP.
     pub(crate) listeners: Vec<SocketAddr>,
 }
 
@@ -61,23 +63,24 @@ pub(super) struct Victim {
     /// The address on which the node listens for clients, by which its next process is found.
     listener: SocketAddr,
     unit: Option<String>,
-    /// The command that starts the node instead of the unit, if it is not empty.
+    /// The user's command for starting the node, or empty if systemd starts it through `unit`.
     pub(super) start: Vec<String>,
-    /// The working directory of the process, in which that command runs.
+    /// The working directory of the process, in which the `start` command runs.
     directory: PathBuf,
-    /// The file to which the process writes its log, and so will the next one.
+    /// The file to which the process's standard error goes, if any. The `start` command appends its
+    /// output to the same file.
     log: Option<PathBuf>,
     /// The ids of the user and the group of the process.
     owner: [u32; 2],
 }
 
-/// The process of a node after its fault has ended.
+/// How a killed or paused node came to run again when its fault was undone.
 pub(super) enum Revived {
-    /// It is the same process, which was still paused or not.
+    /// The original process is still there. `was_paused` says whether chaos had to resume it.
     Same { was_paused: bool },
-    /// chaos has started a new one.
+    /// chaos has started this new process.
     Started(Process),
-    /// Something else had started a new one.
+    /// Something other than chaos, such as systemd, had already started this new process.
     Replaced(Process),
 }
 
@@ -126,7 +129,8 @@ impl Locator {
 }
 
 impl Victim {
-    /// Describes a node, which must be running. `start` is the command that starts it, if any.
+    /// Collects what is needed to restart `node` later. `start` is the user's command for that, or
+    /// empty. Fails if the node is not running (`None`) or is already paused.
     pub(super) fn new(node: Option<Listening>, start: &[String]) -> Result<Victim, Failure> {
         let Listening { process, listener } = node.ok_or_else(not_running)?;
         if process.is_stopped() {
@@ -147,7 +151,7 @@ impl Victim {
         })
     }
 
-    /// Fails if the node could not be started again.
+    /// Fails if there is no way to restart the node: neither a systemd service nor a start command.
     pub(super) fn check_start(&self) -> Result<(), Failure> {
         if self.unit.is_none() && self.start.is_empty() {
             return Err(Exit::Unsupported.with_message(NO_START));
@@ -175,8 +179,8 @@ impl Victim {
         wait_after_signal("stop", || self.process.is_stopped())
     }
 
-    /// Returns a warning if the watchdog of systemd may end a pause of this length. Up to half of
-    /// its time may have passed before the pause.
+    /// Returns a warning if systemd's watchdog may restart the node during a pause of length
+    /// `lasts`. Up to half of the watchdog's timeout may have passed before the pause begins.
     pub(super) fn watchdog_warning(&self, lasts: Duration) -> Option<String> {
         let unit = self.unit.as_ref()?;
         let limit = property(unit, "WatchdogUSec")?;
@@ -198,12 +202,14 @@ impl Victim {
         self.process.has_ended()
     }
 
-    /// Returns the process that the node has now.
+    /// Returns the `kvnode` process that currently listens on the node's address for clients, which
+    /// may be the original or a restarted one, or `None` if the node is down.
     pub(super) fn successor(&self) -> Option<Process> {
         kvnodes().find(|node| node.listener == self.listener).map(|node| node.process)
     }
 
-    /// Makes the node run, whatever has become of it, and checks that it listens.
+    /// Makes the node run again: resumes its process if that still exists, and otherwise starts a
+    /// new one and waits until it listens, unless something else has already started one.
     pub(super) fn revive(&self) -> Result<Revived, Failure> {
         let was_paused = self.is_paused();
         if self.signal(Signal::SIGCONT)? {
@@ -280,7 +286,7 @@ impl Victim {
     }
 }
 
-/// The reason why a node cannot be killed.
+/// The error message for a node that chaos refuses to kill, because it knows no way to restart it.
 pub(crate) const NO_START: &str =
     "it is no service of systemd, so chaos could not start it again: add `start` to its entry";
 
@@ -308,9 +314,9 @@ fn text_after(mut file: &File, offset: u64) -> String {
     String::from_utf8_lossy(&bytes).trim().to_owned()
 }
 
-/// Returns a command that goes on when the login which has started it ends. systemd may kill all
-/// processes of a login, so there the command also gets a scope of its own. Unlike a service, a
-/// scope stays in our namespaces.
+/// Builds a command that runs `words` detached, so that it outlives the agent's login session.
+/// systemd may kill all processes of a session, so under systemd the command also gets a scope unit
+/// of its own. Unlike a service, a scope stays in our namespaces.
 pub(super) fn detached(words: &[String]) -> Command {
     let mut command = Command::new("setsid");
     if runs_systemd() {
@@ -349,7 +355,7 @@ fn unit_of(process: Process) -> Option<String> {
     (property(unit, "MainPID")? == process.pid.to_string()).then(|| unit.to_owned())
 }
 
-/// Returns each listener of the processes whose program is named `kvnode`.
+/// Returns every address on which a `kvnode` process of this host listens, each with its process.
 fn kvnodes() -> impl Iterator<Item = Listening> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let is_kvnode = |entry: &std::fs::DirEntry| {

@@ -15,10 +15,10 @@ use crate::fault::effect::Effect;
 use crate::fault::shape::Shape;
 use crate::fault::{Fault, ProcessFault};
 
-/// How long a fault aimed at a leader waits for one.
+/// How long to wait for an election when a fault needs to know the leader.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// How long a fault waits for the other nodes to be a majority without its targets. A node that
-/// was healed a moment ago needs time to catch up.
+/// How long to wait before injecting a fault until the nodes that it spares form a healthy
+/// majority. A node that was healed a moment ago needs time to catch up.
 const MAJORITY_WAIT: Duration = Duration::from_secs(5);
 /// How long a leadership transfer may take. It is longer than an election.
 const TRANSFER_WAIT: Duration = Duration::from_secs(10);
@@ -26,11 +26,12 @@ const TRANSFER_WAIT: Duration = Duration::from_secs(10);
 /// When a fault ends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// It lasts until it is healed.
+    /// The fault lasts until it is healed, but on a deployed cluster for `max-fault-time` at most.
     Healed,
-    /// It ends by itself after this time.
+    /// The fault is healed automatically after this time.
     Elapsed(Duration),
-    /// The caller intends to heal it after this time.
+    /// The caller will heal the fault after this time. If it does not, the hosts of a deployed
+    /// cluster do so a little later.
     Planned(Duration),
 }
 
@@ -42,7 +43,7 @@ pub(super) struct ActiveFault {
     pub(super) fault: String,
     pub(super) targets: Vec<String>,
     pub(super) change: Change,
-    /// The most latency that the fault adds to a sync or a round trip.
+    /// The maximum latency that the fault adds to a disk sync or a network round trip.
     pub(super) slowdown: Duration,
     pub(super) begun: Instant,
     pub(super) until: Option<Instant>,
@@ -104,8 +105,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// `Unsupported`: these hosts cannot do it. `Inconclusive`: there is no target at this moment.
-    /// It also fails if the cluster must keep its majority, and the fault would take that away.
+    /// `Exit::Unsupported` if the hosts do not support the fault, and `Exit::Inconclusive` if no
+    /// suitable node exists at this moment. It also fails if the cluster must keep its majority,
+    /// and the fault would take that away.
     pub(crate) fn aim(&mut self, fault: &Fault) -> Result<Aim, Failure> {
         self.hosts.get().check(fault)?;
         let aim = self.choose_targets(fault)?;
@@ -136,13 +138,15 @@ impl Cluster {
         Ok(aim)
     }
 
-    /// Returns the hosts whose processes a fault on `hosts` may stop while it is injected.
+    /// Returns the hosts whose processes may be stopped while `fault` is applied to `hosts`: all
+    /// nodes for `recover`, and otherwise just `hosts`.
     fn stopped_by(&self, fault: ProcessFault, hosts: &[usize]) -> Vec<usize> {
         if fault == ProcessFault::Recover { (0..self.layout.nodes).collect() } else { hosts.into() }
     }
 
-    /// Checks that the nodes which are fit at this moment would be a majority under the active
-    /// faults and this one. The inner error says why not.
+    /// Checks that the currently healthy voters would still form a majority if `fault`, aimed at
+    /// `aim`, were added to the active faults. The inner error says why they would not, and is
+    /// worth a retry. The outer error is final: the status cannot be read, or there is a new voter.
     fn check_majority_without(
         &self,
         fault: &Fault,
@@ -193,13 +197,14 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Cluster::aim`], and those of the hosts. After an error no fault is active, unless
-    /// the message says so.
+    /// As for [`Cluster::aim`], or a host fails to apply the fault. The fault is then rolled back,
+    /// unless the message says that it stays active.
     pub(crate) fn inject(&mut self, fault: &Fault, until: Until) -> Result<Injected, Failure> {
         self.inject_as(fault, fault, until)
     }
 
-    /// Injects `chosen`, which is `fault` with the targets that the user has agreed to.
+    /// Injects `chosen`, but reports it under the name of `fault`. `chosen` is `fault` with the
+    /// nodes that the user has confirmed, such as `pause n2` for `pause leader`.
     pub(crate) fn inject_as(
         &mut self,
         fault: &Fault,
@@ -246,8 +251,8 @@ impl Cluster {
         Ok(injected)
     }
 
-    /// Makes the change of a new fault. Returns the part of its effect that the hosts do not
-    /// measure.
+    /// Applies a new fault. Returns the effect of a leadership transfer, which the hosts do not
+    /// measure, and an empty effect for any other fault.
     fn begin(&mut self, active: &mut ActiveFault, until: Until) -> Result<Effect, Failure> {
         match &active.change {
             Change::Transfer(to) => {
@@ -266,8 +271,8 @@ impl Cluster {
         Ok(Effect::default())
     }
 
-    /// Hands leadership to this node, or to one that the leader chooses. Returns the name of the
-    /// leader, and whether it is another one than before.
+    /// Transfers leadership to node `to`, or with `None` to a node that the leader chooses. Returns
+    /// the name of the resulting leader, and whether the leader has changed.
     fn transfer(&mut self, to: Option<usize>) -> Result<(String, bool), Failure> {
         let before = self.leader()?;
         let to = to.map(|node| self.layout.names[node].as_str());
@@ -312,7 +317,8 @@ impl Cluster {
         )))
     }
 
-    /// Returns the changes that are still in force.
+    /// Returns what each active fault does to the processes and links, leaving out hosts that have
+    /// already been restored.
     fn changes(&self) -> Vec<Change> {
         let in_force = |active: &ActiveFault| {
             let mut change = active.change.clone();
@@ -324,8 +330,9 @@ impl Cluster {
         self.active.iter().map(in_force).collect()
     }
 
-    /// Records the present connectivity, and updates the added latency. Call it whenever the active
-    /// faults change. `coming` is a change that is about to be made.
+    /// Records which hosts can reach each other, and updates the latency by which timeouts are
+    /// extended. Call this whenever the active faults change. `coming` is a change that is about to
+    /// be applied, and is counted as if it already were.
     fn note_conditions(&mut self, coming: Option<Change>) {
         let mut changes = self.changes();
         changes.extend(coming);
@@ -375,7 +382,8 @@ impl Cluster {
         self.end(id, Effect::default())
     }
 
-    /// Undoes one fault, and adds `done` to the effect that the hosts have measured.
+    /// Undoes fault `id` and records its end. The reported effect is the one that the hosts have
+    /// measured, plus `done`.
     fn end(&mut self, id: u64, done: Effect) -> Result<Healed, Failure> {
         let at = self.active.iter().position(|active| active.id == id);
         let at = at.ok_or_else(|| Exit::Usage.with_message(format!("fault {id} is not active")))?;
@@ -396,16 +404,16 @@ impl Cluster {
         Ok(Healed { id, fault, targets, effect })
     }
 
-    /// Returns the numbers of the active faults in the order in which to heal them: the last first,
-    /// but those of links before those of nodes, so that a healed node can be reached.
+    /// Returns the ids of the active faults in the order in which to heal them. Network faults come
+    /// first, so that a healed node can be reached. Within each group, the newest comes first.
     pub(crate) fn healing_order(&self) -> Vec<u64> {
         let mut faults = Vec::from_iter(self.active.iter().rev());
         faults.sort_by_key(|active| !matches!(active.change, Change::Links(..)));
         faults.iter().map(|active| active.id).collect()
     }
 
-    /// Undoes all faults. An error does not prevent the others; the first one is
-    /// reported.
+    /// Heals all active faults. If one cannot be healed, the others are still tried, and the first
+    /// error is returned.
     pub(crate) fn heal_all(&mut self) -> Result<Vec<Healed>, Failure> {
         let outcomes: Vec<Result<Healed, Failure>> =
             self.healing_order().into_iter().map(|id| self.heal(id)).collect();

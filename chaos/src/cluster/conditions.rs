@@ -48,7 +48,8 @@ pub(crate) fn extend(timeout: Duration, slowdown: Duration) -> Duration {
     if slowdown <= STEP_MAX { timeout + STEPS_PER_REQUEST * slowdown } else { timeout }
 }
 
-/// Returns the combined policy that these changes give a link.
+/// Returns the combination of all network faults (cut, loss, delay and so on) that `changes` apply
+/// to `link`.
 pub(super) fn policy_of<'c>(link: Link, changes: impl Iterator<Item = &'c Change>) -> Policy {
     let on_it = |change: &Change| match change {
         Change::Links(policy, links) if links.contains(&link) => Some(*policy),
@@ -57,7 +58,8 @@ pub(super) fn policy_of<'c>(link: Link, changes: impl Iterator<Item = &'c Change
     changes.filter_map(on_it).fold(Policy::default(), Policy::and)
 }
 
-/// Returns for each host the nodes with which it can exchange packets under these changes.
+/// Returns, for each host, the nodes with which it can exchange packets while the faults in
+/// `changes` are active.
 pub(super) fn reaches(layout: &Layout, changes: &[Change]) -> Vec<Vec<usize>> {
     let stops = |change: &Change, host| match change {
         Change::Processes(ProcessFault::SlowDisk(_) | ProcessFault::ClockSkew(_), _) => false,
@@ -89,12 +91,13 @@ pub(crate) fn has_majority(reaches: &[Vec<usize>], layout: &Layout, asked: usize
     })
 }
 
-/// Returns whether a majority can serve clients under these changes.
+/// Returns whether a majority can still serve clients while the faults in `changes` are active.
 pub(super) fn leave_majority(layout: &Layout, changes: &[Change]) -> bool {
     has_majority(&reaches(layout, changes), layout, layout.nodes)
 }
 
-/// Returns whether the fault can be aimed so that an otherwise healthy cluster keeps its majority.
+/// Returns whether some choice of nodes for `fault` leaves an otherwise healthy cluster with a
+/// majority. Only a sample of the random choices is tried.
 pub(crate) fn can_leave_majority(fault: &Fault, layout: &Layout) -> bool {
     fault.sample_aims(layout).flatten().any(|aim| leave_majority(layout, &[aim.change]))
 }

@@ -1,7 +1,8 @@
-//! The hosts of a cluster that somebody has deployed. chaos reaches each through a command such as
-//! `ssh db1 sudo`, which starts an [agent](crate::agent) there.
+//! Injects faults into a deployed cluster, which is one that chaos has not started itself. chaos
+//! reaches each host through a command such as `ssh db1 sudo`, which starts an
+//! [agent](crate::agent) there.
 //!
-//! The hosts keep their faults themselves, each with a deadline. So this side has no state that
+//! Each host stores its own faults, each with a deadline. This process therefore has no state that
 //! must survive: any later command, on any machine, learns the active faults by asking the hosts.
 
 mod checks; // the checks before the first fault
@@ -47,44 +48,46 @@ pub(crate) const KINDS: [&str; 7] = [
     names::LOSS,
     names::RESET,
 ];
-/// How much later than planned the hosts end a fault by themselves.
+/// How long after a fault's planned end the hosts undo it by themselves, if chaos has not healed
+/// it.
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 /// How long a healed node may take to answer. It may have to load its data.
 const ANSWER_WAIT: Duration = Duration::from_secs(60);
 
-/// The nodes of a deployed cluster, and the faults that their hosts have.
+/// The nodes of a deployed cluster, and the faults that are active on their hosts.
 pub(crate) struct Deployed {
     file: ClusterFile,
-    /// The nodes, with the voters first once the cluster is identified.
+    /// The nodes. `identify` sorts the voters to the front.
     hosts: Vec<Host>,
     voters: usize,
     /// The names of the nodes that answered when the hosts were checked.
     answering: BTreeSet<String>,
     endpoints: Vec<Endpoint>,
-    /// The links whose rules are known to meet their packets.
+    /// The links whose firewall rules have passed `check_links`, and need no further check.
     checked_links: BTreeSet<Link>,
     faults: BTreeMap<u64, Spread>,
-    /// The process that each node should have, as long as chaos does not kill it.
+    /// The process that each node is expected to have, by node index. If it is gone although no
+    /// fault affects the node, the node has exited unexpectedly.
     expected: BTreeMap<usize, Process>,
 }
 
-/// A fault, as it is spread over the hosts.
+/// An active fault of a deployed cluster, with the hosts that carry it out.
 struct Spread {
     token: u64,
-    /// The hosts whose part has not been undone yet.
+    /// The hosts on which the fault has not been undone yet.
     hosts: Vec<usize>,
-    /// The affected links, or none if it is a fault of the nodes on `hosts`.
+    /// The links that a network fault affects. Empty for a fault that kills or pauses nodes.
     links: Vec<Link>,
-    /// What the firewalls do to those links.
+    /// What the firewall rules do to the packets on `links`.
     action: Action,
-    /// The effect of the parts that have been undone.
+    /// The total effect reported by the hosts on which the fault has already been undone.
     done: Effect,
-    /// Whether this process has injected it.
+    /// Whether this process has injected the fault, rather than found it active on the hosts.
     is_ours: bool,
 }
 
 impl Deployed {
-    /// Describes the cluster of a file. Nothing is contacted yet.
+    /// Creates a `Deployed` from a cluster file, without contacting any host.
     pub(crate) fn new(file: ClusterFile) -> Deployed {
         let hosts = Host::all_of(&file);
         Deployed {
@@ -117,7 +120,8 @@ impl Deployed {
         Monitor::remote(self.contact())
     }
 
-    /// Returns a row for each node with its name, its address and the way to its host.
+    /// Returns a table row for each node: its name, its client address, and how chaos reaches its
+    /// host, such as `ssh db1 sudo`, or `-` if it cannot.
     pub(crate) fn describe(&self) -> Vec<[String; 3]> {
         let row = |host: &Host| {
             let way = if host.has_access() { host.way() } else { "-".into() };
@@ -126,8 +130,8 @@ impl Deployed {
         self.hosts.iter().map(row).collect()
     }
 
-    /// Asks every host within reach for its node and its faults. An error does not keep the others
-    /// from being asked.
+    /// Asks every host to which chaos has access for its node's process and faults, and stores the
+    /// replies. If one host fails, the others are still asked.
     pub(crate) fn inspect(&mut self) -> Result<(), Failure> {
         let hosts = self.hosts_where(Host::has_access);
         if hosts.is_empty() {
@@ -144,11 +148,13 @@ impl Deployed {
         Failure::of_all(failures).map_or(Ok(()), Err)
     }
 
-    /// Makes the checks that every fault needs, and keeps other controllers from injecting any.
+    /// Prepares for injecting faults: claims the hosts, so that no other chaos process can inject
+    /// any, checks them against the cluster file, and finds the addresses for firewall rules.
     ///
     /// # Errors
     ///
-    /// A host is unreachable or in use, a right is missing, or the file does not fit the cluster.
+    /// A host is unreachable or claimed by another chaos process, a permission is missing, or the
+    /// cluster file does not match the cluster.
     pub(crate) fn prepare(&mut self) -> Result<(), Failure> {
         let hosts = self.hosts_where(Host::has_access);
         all_succeeded(self.ask_each::<()>(&hosts, |_| Request::Claim))?;
@@ -160,13 +166,15 @@ impl Deployed {
         self.find_endpoints()
     }
 
-    /// Lets other controllers inject faults again.
+    /// Gives up the claims that `prepare` took on the hosts, so that other chaos processes can
+    /// inject faults.
     pub(crate) fn release(&mut self) -> Result<(), Failure> {
         let hosts = self.hosts_where(Host::has_access);
         all_succeeded(self.ask_each::<()>(&hosts, |_| Request::Release))
     }
 
-    /// Checks that every node can be killed and started, and expects it to run from now on.
+    /// Checks that every node can be killed and restarted, and remembers its process, so that
+    /// `check_running` notices an unexpected exit.
     pub(crate) fn check_all_nodes(&mut self) -> Result<(), Failure> {
         for node in 0..self.hosts.len() {
             let process = self.check_node(node, ProcessFault::Kill)?;
@@ -175,7 +183,7 @@ impl Deployed {
         Ok(())
     }
 
-    /// Returns the process of a node, or fails if this fault cannot be injected into it.
+    /// Checks that `fault` can be injected into `node`, and returns the node's process.
     fn check_node(&self, node: usize, fault: ProcessFault) -> Result<Process, Failure> {
         let no_node = || Exit::Usage.with_message("chaos has no way to the processes of clients");
         let host = self.hosts.get(node).ok_or_else(no_node)?;
@@ -197,7 +205,8 @@ impl Deployed {
         }
     }
 
-    /// Takes over the faults that the hosts had when they were last inspected.
+    /// Starts tracking the faults that were active on the hosts at their last inspection, such as
+    /// those of an earlier command, and returns them.
     pub(super) fn adopt_faults(&mut self) -> Vec<ActiveFault> {
         let layout = self.layout();
         let mut parts = BTreeMap::<(u64, u64), Vec<(usize, &Report)>>::new();
@@ -239,14 +248,15 @@ impl Deployed {
         adopted
     }
 
-    /// Returns whether the hosts have ended a fault without being told to by this process.
+    /// Asks the hosts whether fault `id` is already over on all of them, because its deadline has
+    /// passed or another command has healed it.
     pub(crate) fn has_ended(&mut self, id: u64) -> Result<bool, Failure> {
         self.inspect()?;
         Ok(self.reports_of(id).all(|report| report.left_ms.is_none()))
     }
 
-    /// Returns what the user should know besides the active faults: which hosts could not be asked,
-    /// and which nodes are down or paused without a fault.
+    /// Returns notes to show beside the list of active faults: to which hosts chaos has no access,
+    /// and which nodes are down or paused for a reason other than a fault.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let remark = |(node, host): (usize, &Host)| {
             let is_held = self.faults.values().any(|fault| fault.holds(node));
@@ -261,7 +271,7 @@ impl Deployed {
         self.hosts.iter().enumerate().filter_map(remark).collect()
     }
 
-    /// Makes one more attempt to reach the hosts that were lost, when they are next needed.
+    /// Lets the next request to each host whose connection has failed try to connect again.
     pub(crate) fn retry_lost_hosts(&mut self) {
         self.hosts.iter_mut().for_each(Host::retry);
     }
@@ -270,8 +280,8 @@ impl Deployed {
         (0..self.hosts.len()).filter(|host| is_wanted(&self.hosts[*host])).collect()
     }
 
-    /// Sends each of these hosts its request, so that all work at the same time, and then collects
-    /// the replies.
+    /// Sends `request(host)` to each of `hosts`, and only then collects the replies, so that the
+    /// hosts work in parallel. Returns each host's index with its reply.
     fn ask_each<T: DeserializeOwned>(
         &mut self,
         hosts: &[usize],
@@ -288,7 +298,8 @@ impl Deployed {
             .map_err(|why| Exit::Unsupported.with_message(why))
     }
 
-    /// Returns the reports on the remaining parts of a fault, as of the last inspection.
+    /// Returns the reports on fault `id` from the last inspection of the hosts on which this
+    /// process has not undone it yet.
     fn reports_of(&self, id: u64) -> impl Iterator<Item = &Report> {
         self.faults.get(&id).into_iter().flat_map(|fault| {
             let reports = fault.hosts.iter().flat_map(|host| &self.hosts[*host].inspection.faults);
@@ -296,7 +307,8 @@ impl Deployed {
         })
     }
 
-    /// Returns what each host has to do for a change, after checking that it can take effect.
+    /// Splits `change` into the work for each host (a kill, a pause or firewall rules), after
+    /// checking that it can take effect.
     fn parts_of(&mut self, change: &Change) -> Result<BTreeMap<usize, HostChange>, Failure> {
         match change {
             Change::Processes(fault, nodes) => {
@@ -338,7 +350,8 @@ impl Deployed {
         }
     }
 
-    /// Has the hosts undo their parts of a fault. One that fails does not hold up the others.
+    /// Undoes fault `id` on every host that still has it. If one host fails, the others still go
+    /// on.
     fn undo(&mut self, id: u64) -> Result<(), Failure> {
         let Some(mut fault) = self.faults.remove(&id) else { return Ok(()) };
         let end = |_| Request::End { token: fault.token };
@@ -359,8 +372,9 @@ impl Deployed {
         Failure::of_all(failures).map_or(Ok(()), Err)
     }
 
-    /// Checks that a node answers again after its part of a fault has been undone, and tells its
-    /// host. Until then, the host starts the node again whenever it is asked to end the fault.
+    /// Confirms to the host of `node` that `fault` is healed there. If the fault had killed or
+    /// paused the node, this first waits until the node answers again. Without the confirmation,
+    /// the host starts the node again whenever it is asked to end the fault.
     fn verify_undone(&mut self, node: usize, fault: &Spread) -> Result<(), Failure> {
         let can_ask =
             !self.faults.values().any(|other| other.cuts_off_clients(node, self.hosts.len()));
@@ -509,7 +523,8 @@ impl Hosts for Deployed {
 }
 
 impl Spread {
-    /// Returns whether this fault keeps the host `clients`, and so chaos, from asking a node.
+    /// Returns whether this fault cuts `node` off from the clients, and therefore from chaos.
+    /// `clients` is the host index that stands for all clients.
     fn cuts_off_clients(&self, node: usize, clients: usize) -> bool {
         let is_hit = self.links.contains(&(node, clients)) || self.links.contains(&(clients, node));
         is_hit && !matches!(self.action, Action::Lose(share) if share <= LOSS_MAX)
@@ -549,7 +564,8 @@ fn policy_of(action: Action) -> Policy {
     }
 }
 
-/// Fails with the errors among the replies of several hosts, if there are any.
+/// Returns `Ok` if every host's reply is a success, and otherwise all their errors combined into
+/// one.
 fn all_succeeded<T>(replies: Vec<(usize, Result<T, Failure>)>) -> Result<(), Failure> {
     let failures = replies.into_iter().filter_map(|(_, reply)| reply.err());
     Failure::of_all(failures.collect()).map_or(Ok(()), Err)

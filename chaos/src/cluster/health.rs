@@ -67,12 +67,12 @@ pub(crate) struct Contact {
 }
 
 impl Contact {
-    /// Returns the contact of a cluster without TLS and users.
+    /// Creates a `Contact` for a cluster that needs neither TLS nor an access token.
     pub(crate) fn plain(endpoints: Vec<String>) -> Contact {
         Contact { endpoints, options: Options::default() }
     }
 
-    /// Returns the contact of one node, with the same credentials.
+    /// Returns a `Contact` that has only the endpoint of `node`, and the same credentials.
     pub(crate) fn only(&self, node: usize) -> Contact {
         Contact { endpoints: vec![self.endpoints[node].clone()], options: self.options.clone() }
     }
@@ -90,12 +90,14 @@ impl Contact {
 #[derive(Clone)]
 pub(crate) struct Monitor {
     pub(crate) contact: Contact,
-    /// The latency that active faults add, which extends every timeout for the nodes.
+    /// The latency that active faults add. Timeouts for requests to the nodes are extended to allow
+    /// for it.
     pub(super) slowdown: Slowdown,
-    /// The commands of the system under test, or `None` if that is kvraft.
+    /// The runner of the shell commands for a system under test (`--system`), or `None` for kvraft.
     runner: Option<Runner>,
-    /// Whether the cluster is deployed. chaos is then one of its clients, and so a fault can cut
-    /// it off. In a local cluster chaos has a host of its own, whose links have no faults.
+    /// Whether the cluster is deployed rather than started by chaos. chaos reaches a deployed
+    /// cluster like any client, so a fault can cut it off from a node. In a local cluster chaos has
+    /// its own host, whose links never get faults.
     is_remote: bool,
 }
 
@@ -122,7 +124,8 @@ impl Monitor {
         self.runner.as_ref()
     }
 
-    /// Returns the pause between two checks of a condition.
+    /// Returns how long to sleep between polls of the cluster. It is longer if a poll runs shell
+    /// commands or connects to other machines.
     pub(crate) fn interval(&self) -> Duration {
         if self.runner.is_some() || self.is_remote { COSTLY_INTERVAL } else { POLL_INTERVAL }
     }
@@ -139,17 +142,18 @@ impl Monitor {
         self.contact.driver(self.slowdown.extend(timeout)).map_err(cannot_ask)
     }
 
-    /// Returns the status of every node of kvraft.
+    /// Returns the status of every node. This works only if the system under test is kvraft.
     pub(crate) fn overview(&self) -> Result<Overview, Failure> {
         self.driver()?.overview().map_err(cannot_ask)
     }
 
-    /// Returns the status of every node of kvraft, including which of them lag behind.
+    /// Returns the status of every kvraft node, and also checks which nodes lag behind.
     pub(super) fn overview_with_lag(&self) -> Result<Overview, Failure> {
         self.driver()?.health().map_err(cannot_ask)
     }
 
-    /// Returns the name of the leader and its term, which is 0 in a system without terms.
+    /// Returns the leader's name and term, or `None` if no leader is found. The term is 0 in a
+    /// system without terms.
     pub(crate) fn leader(&self) -> Option<Leader> {
         let Some(runner) = &self.runner else {
             let overview = self.overview().ok()?;
@@ -198,8 +202,9 @@ impl Monitor {
     }
 }
 
-/// Returns the name of the node that a majority of the voters follow. It finds a leader that chaos
-/// cannot ask, because a fault has cut it off from its clients.
+/// Returns the name of the leader that a majority of the voters report in the current term, if
+/// there is one. This finds a leader that chaos cannot ask, because a fault has cut it off from
+/// clients.
 fn leader_by_hearsay(overview: &Overview) -> Option<String> {
     let voters = Vec::from_iter(overview.rows.iter().filter(|row| row.is_voter()));
     let statuses = voters.iter().filter_map(|row| row.status());

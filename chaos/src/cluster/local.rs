@@ -1,8 +1,8 @@
-//! The hosts of a cluster that chaos has started: network namespaces on this machine, with a
-//! process in each. They support every fault, and none of them outlives this process.
+//! The hosts of a cluster that chaos has started itself: a network namespace on this machine for
+//! each node and client. They support every fault, and none of them outlives this process.
 //!
-//! A client's thread calls `local.network().hosts()[i].network.enter()` first: its sockets are then
-//! those of that host.
+//! To connect from host `i`, a client thread first calls
+//! `local.network().hosts()[i].network.enter()`.
 
 mod damage; // damage that can be undone
 mod faults; // what each fault does here, and how it is undone
@@ -37,7 +37,7 @@ pub(crate) const PID: &str = "pid";
 /// succeeded for the present data.
 const SETUP_DONE: &str = "setup-done";
 
-/// The nodes that chaos has started, with their network and the faults in force.
+/// A cluster that chaos has started on this machine: its nodes, its network and the active faults.
 pub(crate) struct Local {
     network: Network,
     processes: Processes,
@@ -69,12 +69,12 @@ impl Drop for ProcessMarkGuard {
 }
 
 impl Local {
-    /// Moves this process into namespaces of its own, and starts everything there. Nodes may still
-    /// be electing when this returns.
+    /// Moves this process into new Linux namespaces, and creates the network and starts the nodes
+    /// there. Nodes may still be electing a leader when this returns.
     ///
     /// It must be called while the process has one thread.
     ///
-    /// Without a `system` the nodes are kvraft's.
+    /// `system` describes another system to test; with `None` the nodes run `kvnode`.
     ///
     /// # Errors
     ///
@@ -188,7 +188,7 @@ impl Local {
     }
 
     /// Runs the one-time `setup` command of the system under test, if it has one that has not
-    /// succeeded yet. Returns whether it has run.
+    /// succeeded yet. Returns whether this call ran the command.
     pub(super) fn run_setup(&self) -> Result<bool, Failure> {
         let done = self.options.dir.join(SETUP_DONE);
         let Some(Runner { deployment, processes }) = self.monitor.runner() else {
@@ -261,8 +261,8 @@ pub(crate) struct Options {
     pub(crate) disk: Option<String>,
     /// More arguments for `kvnode run`.
     pub(crate) run_args: Vec<String>,
-    /// Whether every second node keeps a short log, so that snapshots are taken and sent. It is
-    /// ignored if there are `run_args`.
+    /// Whether every other node keeps only a short log, so that snapshots are taken and sent. This
+    /// is ignored if `run_args` is not empty.
     pub(crate) short_logs: bool,
     /// Whether nodes write a trace of the entries that they apply.
     pub(crate) apply_traces: bool,
@@ -270,7 +270,7 @@ pub(crate) struct Options {
     pub(crate) adjustable_clocks: bool,
     /// The network backend, or `None` for the best one that this host supports.
     pub(crate) backend: Option<Backend>,
-    /// The seed for the random choice of targets and packets.
+    /// The seed for random choices, such as which nodes a fault hits and which packets are lost.
     pub(crate) seed: u64,
     /// The instant from which the timestamps in `faults.jsonl` are counted, in nanoseconds.
     pub(crate) epoch: Instant,

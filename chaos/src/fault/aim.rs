@@ -1,5 +1,6 @@
-//! Aims a fault at a cluster: turns its roles into hosts, and its shape into links. The result is
-//! the same for every kind of cluster, and nothing is changed yet.
+//! Resolves a fault to the hosts and links that it will affect: roles such as `leader` become
+//! hosts, and the shape of a partition becomes links. This works alike for every kind of cluster,
+//! and injects nothing.
 
 use fastrand::Rng;
 
@@ -11,7 +12,7 @@ use crate::host::link::Policy;
 /// A directed link, as the indexes of its sending and its receiving host.
 pub(crate) type Link = (usize, usize);
 
-/// A fault whose targets have been chosen.
+/// A fault resolved to the concrete hosts and links that it will affect.
 #[derive(Clone, Debug)]
 pub(crate) struct Aim {
     /// The fault with its targets resolved to host names, such as `pause n2` for `pause leader`.
@@ -24,16 +25,18 @@ pub(crate) struct Aim {
 /// What a fault does to the hosts of a cluster.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Change {
-    /// The processes on these hosts, or their files, get this fault.
+    /// Apply this fault to the nodes, or their files, on the hosts with these indexes.
     Processes(ProcessFault, Vec<usize>),
-    /// These links, which are sorted and distinct, get this policy.
+    /// Apply this policy, such as a cut or a delay, to these links, which are sorted and distinct.
     Links(Policy, Vec<Link>),
-    /// The leader hands leadership to this node, or to one that it chooses.
+    /// Transfer leadership to the node with this index or, with `None`, to one that the leader
+    /// chooses.
     Transfer(Option<usize>),
 }
 
 impl Fault {
-    /// Returns whether the fault cannot be aimed without knowing the leader.
+    /// Returns whether the fault targets `leader` or `follower`, so that choosing its hosts
+    /// requires knowing the leader.
     pub(crate) fn needs_leader(&self) -> bool {
         self.without_roles() != *self
     }
@@ -148,7 +151,8 @@ fn on_links(policy: Policy, links: impl Iterator<Item = Link>) -> Result<Change,
     Ok(Change::Links(policy, links))
 }
 
-/// Returns the hosts of both groups, and the change of the links from the first to the second.
+/// Returns all hosts in `from` or `to`, and the change that applies `policy` to each link from a
+/// host in `from` to one in `to`. Fails if there is no such link.
 fn between(
     policy: Policy,
     from: Vec<usize>,
@@ -162,7 +166,8 @@ fn between(
     Ok((hosts, change))
 }
 
-/// Returns the hosts that a pinned partition names, and the pairs of hosts that it separates.
+/// Returns the hosts that a partition names, and the pairs of hosts that it separates. The roles
+/// and random targets in `shape` must have been replaced with host names by `Fault::pin`.
 fn separated(
     shape: &Shape,
     layout: &Layout,

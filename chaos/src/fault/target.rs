@@ -32,8 +32,8 @@ pub(crate) enum Target {
 /// The target keywords, as error messages list them.
 const WORDS: &str = "leader, follower, one, minority, majority, all, clients";
 
-/// The hosts of a cluster. Everywhere else, a host is its index in this list: the voters come
-/// first, then the learners, then the hosts of clients.
+/// The names of a cluster's hosts, and which of them are nodes and voters. Other code refers to a
+/// host by its index in `names`: the voters come first, then the learners, then the client hosts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout {
     pub(crate) names: Vec<String>,
@@ -70,7 +70,8 @@ impl Layout {
         hosts.iter().map(|host| self.names[*host].clone()).collect()
     }
 
-    /// Returns all links that carry traffic, which those between two clients do not.
+    /// Returns all directed links between two hosts, except those between two clients, which carry
+    /// no traffic.
     pub(crate) fn links(&self) -> impl Iterator<Item = Link> {
         let count = self.names.len();
         let pairs = (0..count).flat_map(move |from| (0..count).map(move |to| (from, to)));
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_are_no_followers_and_no_part_of_a_minority_or_majority() {
+    fn the_fault_targets_follower_minority_and_majority_never_choose_a_learner() {
         let layout = Layout { voters: 3, ..Layout::numbered(5, 1) };
         for (target, count) in [(Target::Follower, 1), (Target::Minority, 1), (Target::Majority, 2)]
         {

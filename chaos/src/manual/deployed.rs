@@ -1,5 +1,6 @@
-//! `chaos inject`, `heal` and `status` for a deployed cluster. It needs no supervisor, because its
-//! hosts keep the faults: each command attaches to the cluster, and learns them from there.
+//! `chaos inject`, `heal` and `status` for a deployed cluster. Unlike with `chaos up`, no
+//! background process tracks the faults: the nodes' hosts record them, and each command reads them
+//! from there.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -19,12 +20,12 @@ use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::interrupt::Interrupt;
 
-/// The interval at which a command that waits for the end of its fault asks whether another command
-/// has healed it.
+/// The interval at which `chaos inject --for` asks the hosts whether another command has healed its
+/// fault early.
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Injects a fault. With `--for` it waits for the fault's end, so that it can verify the healing
-/// and print the effect.
+/// Runs `chaos inject` on the deployed cluster that `file` describes. With `--for`, it waits until
+/// the fault ends, verifies the healing and prints the effect.
 pub(super) fn inject(args: &InjectArgs, file: &Path, fault: &Fault) -> Result<Exit, Failure> {
     let file = ClusterFile::read(file)?;
     check_kind(fault.kind())?;
@@ -91,7 +92,8 @@ fn heal_one(cluster: &mut Cluster, id: u64, as_json: bool) -> Result<Healed, Fai
     Ok(healed)
 }
 
-/// Heals the faults of all hosts that can be reached, and then reports those that cannot.
+/// Runs `chaos heal` on the deployed cluster that `file` describes. It heals what it can on the
+/// reachable hosts, and fails afterwards if a host was unreachable or a fault was not healed.
 pub(super) fn heal(args: &HealArgs, file: &Path) -> Result<Exit, Failure> {
     let (mut cluster, reached) = attach(file)?;
     let mut ids = cluster.healing_order();
@@ -109,7 +111,8 @@ pub(super) fn heal(args: &HealArgs, file: &Path) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Heals the faults that this machine has as the host of a node. It needs no cluster file.
+/// Runs `chaos heal --this-host`, which undoes the active faults of the deployed nodes on this
+/// machine. It needs no cluster file.
 pub(super) fn heal_this_host(args: &HealArgs) -> Result<Exit, Failure> {
     let mut failures = Vec::new();
     let mut healed = Vec::new();
@@ -141,8 +144,9 @@ pub(super) fn status(file: &Path, as_json: bool) -> Result<Exit, Failure> {
     reached.map(|()| Exit::Passed)
 }
 
-/// Attaches to a cluster without any check, so that it works even while all nodes are down. Also
-/// returns whether all hosts could be asked.
+/// Connects to the deployed cluster that `file` describes without checking its health, so that this
+/// works even while all nodes are down. The outer error means that the file is unusable, and the
+/// inner one that some host could not be asked.
 fn attach(file: &Path) -> Result<(Cluster, Result<(), Failure>), Failure> {
     let mut deployed = Deployed::new(ClusterFile::read(file)?);
     let reached = deployed.inspect();

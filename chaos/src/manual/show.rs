@@ -1,4 +1,4 @@
-//! Formats faults and the status of a cluster, which are given as JSON, as text.
+//! Turns the JSON descriptions of faults and of a cluster's status into text for the terminal.
 
 use std::fmt::Write as _;
 

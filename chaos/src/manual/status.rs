@@ -6,7 +6,8 @@ use crate::cluster::Cluster;
 use crate::cluster::health::Health;
 use crate::exit::Failure;
 
-/// Describes the nodes of a cluster with this health, and its active faults.
+/// Builds the JSON for `chaos status`: the nodes, with their roles and terms from `health`, and the
+/// active faults.
 pub(super) fn describe(cluster: &mut Cluster, health: &Health) -> Result<Value, Failure> {
     let faults = cluster.faults_with_effects()?;
     let states = cluster.node_states();

@@ -30,7 +30,7 @@ pub(crate) struct Description {
     pub(crate) title: Option<String>,
     replay: Option<String>,
     began: Option<String>,
-    /// Which of the clients' requests the recording has, if it does not have all.
+    /// A note for the report on which requests the recording covers, or `None` if it covers all.
     scope: Option<String>,
     /// The settings of the run, which only a run with real processes has.
     pub(super) scenario: Option<serde_json::Map<String, serde_json::Value>>,

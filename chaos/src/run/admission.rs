@@ -1,4 +1,5 @@
-//! What precedes a run on a deployed cluster: the checks, the plan, and the user's consent.
+//! Prepares a run on a deployed cluster: checks the cluster, shows the plan, and asks the user for
+//! consent.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,12 +16,13 @@ use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::report::count;
 
-/// How long a cluster may take to be healthy before a run with faults, for example because a node
-/// has just been restarted.
+/// How long a run with faults waits at its start for the cluster to become healthy. A node may just
+/// have been restarted, for example.
 const HEALTHY_WAIT: Duration = Duration::from_secs(10);
 
-/// Checks that a deployed cluster is fit for this run, shows the plan, and asks for consent.
-/// Returns the cluster, and the prefix for the run's keys. A run without faults needs no host.
+/// Checks that a deployed cluster is ready for this run, shows the plan, and asks for consent.
+/// Returns the cluster, and the prefix for the run's keys. Only a run with faults needs access to
+/// the nodes' hosts.
 ///
 /// # Errors
 ///

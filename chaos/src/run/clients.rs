@@ -48,9 +48,11 @@ pub(crate) struct ClientOptions {
     /// The prefix of all keys and locks. It is empty if the cluster has no other clients.
     pub(crate) prefix: String,
     /// Whether clients resend each write of unknown outcome until they learn its result. The
-    /// checker needs that if there are no apply traces to tell it where such a write belongs.
+    /// checker needs that if there are no `--apply-trace` files to tell it the log position of such
+    /// a write.
     pub(crate) settles_all: bool,
-    /// Whether clients ask for stale values, but record them as current ones.
+    /// Whether clients send stale reads but record them as linearizable ones, to provoke a
+    /// violation (`--stale-reads`).
     pub(crate) stale_reads: bool,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
@@ -375,7 +377,7 @@ impl Client {
         format!("c{}.{}", self.number, self.incarnation)
     }
 
-    /// Returns `name` below the prefix of the run.
+    /// Returns `name` with the run's key prefix in front.
     fn below_prefix(&self, name: &str) -> String {
         format!("{}{name}", self.options.prefix)
     }

@@ -1,5 +1,5 @@
-//! The steps of a run in progress: it injects and heals the planned faults, keeps what the clients
-//! saw, and makes the checks at the end.
+//! Carries out a run: injects and heals the scheduled faults, records what the clients saw, and
+//! makes the final checks.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::ops::Range;
@@ -45,15 +45,17 @@ pub(super) struct Execution {
     /// The faults as they were really injected, with their actual start times, and with random
     /// targets resolved to host names. They are saved for `chaos replay`.
     pub(super) happened: Vec<Step>,
-    /// The injected faults that had a duration, unlike a restart. The run later checks that
-    /// requests were served during them.
+    /// The injected faults that lasted for a while, unlike an instant one such as `restart`. The
+    /// run later checks that requests were served during them.
     pub(super) held: Vec<HeldFault>,
     pub(super) coverage: Coverage,
     active: Vec<ActiveStep>,
-    /// Whether the recording has the versions of keys. The version of a new key is above those of
-    /// all keys that have ended, so the checker must know those. `recover` raises all versions.
+    /// Whether the recording includes the versions of keys. The checker can verify them only if it
+    /// sees every deletion, because a new key's version is above those of all deleted keys. That
+    /// rules out deployed clusters, expiring keys, and `recover`, which raises all versions.
     has_versions: bool,
-    /// Whether chaos only watches a deployed cluster, which others may break or upgrade meanwhile.
+    /// Whether this is a run without faults on a deployed cluster. Others may then be stopping or
+    /// upgrading nodes, so a node that is down does not fail the run.
     is_bystander: bool,
     interrupt: Interrupt,
     pub(super) sizes: Sizes,
@@ -70,8 +72,9 @@ fn comes_too_early(step: &Step, active: &[ActiveStep]) -> bool {
     active.iter().any(|running| running.end <= step.at)
 }
 
-/// Returns whether a run can leave out `step` without becoming inconclusive, because a fault like
-/// it has happened already.
+/// Returns whether `step` only repeats a fault in `happened`, so that skipping it cannot make the
+/// run inconclusive. That takes an earlier fault of the same kind, which must also force a change
+/// of leader if `step` does.
 fn is_repetition(step: &Step, happened: &[Step]) -> bool {
     let mut alike = happened.iter().filter(|earlier| earlier.fault.kind() == step.fault.kind());
     alike.any(|earlier| earlier.fault.deposes() || !step.fault.deposes())
@@ -261,8 +264,9 @@ impl Execution {
         self.keep(ops, artifacts)
     }
 
-    /// Returns whether a wait for all nodes has succeeded. If it has timed out, that is a finding,
-    /// unless chaos is only a bystander: then somebody else may be keeping a node down.
+    /// Returns whether `waited`, the result of a wait for all nodes, is a success. A timeout is
+    /// added to `found`, except in a run without faults on a deployed cluster, where somebody else
+    /// may be keeping a node down. Other errors are passed on.
     pub(super) fn judge_health(
         &self,
         waited: Result<(), Failure>,
@@ -295,7 +299,7 @@ impl Execution {
     }
 
     /// Stops the nodes of an interrupted run, and writes its report. It fails with
-    /// `Exit::Interrupted`, unless the traces of applied writes show a violation.
+    /// `Exit::Interrupted`, or with `Exit::Violation` if the nodes' `--apply-trace` files show one.
     pub(super) fn stop_interrupted(
         &mut self,
         observer: Observer,
@@ -344,8 +348,9 @@ impl Execution {
         Ok(())
     }
 
-    /// Writes a last key, restarts the nodes, and reads every key again, so that a lost write shows
-    /// in the recording. An unhealthy cluster skips the write and the restart.
+    /// Checks that acknowledged writes survive a restart: writes one more key, restarts the nodes,
+    /// compares their data, and reads every key again, so that a lost write shows in the recording.
+    /// Unless `is_healthy`, the first three steps are skipped.
     pub(super) fn check_durability(
         &mut self,
         options: &ClientOptions,
@@ -412,7 +417,7 @@ impl Execution {
     }
 
     /// Writes the HTML report and prints the result. If the run has passed, it first deletes the
-    /// nodes' traces of applied writes.
+    /// nodes' `--apply-trace` files.
     pub(super) fn conclude(
         &mut self,
         result: &RunResult,
@@ -431,9 +436,9 @@ impl Execution {
         Ok(())
     }
 
-    /// Adds log positions, as hints for the checker, to the recorded reads from caches and writes
-    /// of unknown outcome. Those of writes come from the stopped nodes' `--apply-trace` files.
-    /// Returns the violations that these files show.
+    /// Adds log positions, as hints for the checker, to two kinds of recorded operations: reads
+    /// from a client's cache, and writes of unknown outcome. The positions of writes come from the
+    /// stopped nodes' `--apply-trace` files. Returns the violations that these files show.
     pub(super) fn place(&mut self, artifacts: &mut Artifacts) -> Result<Vec<String>, Failure> {
         let mut placed = memory::place(&mut self.ops);
         let wrong = match Applied::read(&self.traces()) {
@@ -501,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_fault_is_a_repetition_only_if_the_verdict_does_not_need_it() {
+    fn a_second_fault_of_a_kind_is_a_repetition_unless_it_is_the_first_to_depose_the_leader() {
         let step = |words: [&str; 2]| {
             let fault = Fault::parse(&words).expect("a fault");
             Step { at: Duration::ZERO, hold: Duration::ZERO, fault, leader: None }

@@ -9,7 +9,8 @@ use crate::exit::{Exit, Failure};
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) all: Vec<Finding>,
-    /// Whether a lost host has ended the run early, so that the effects of its faults are unknown.
+    /// Whether an error, such as an unreachable host, has ended a run on a deployed cluster early,
+    /// so that the effects of its faults are unknown.
     pub(crate) is_cut_short: bool,
 }
 

@@ -28,11 +28,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// every acknowledged write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Restart {
-    /// All are killed at once.
+    /// All nodes are killed and restarted at once.
     All,
-    /// Each is killed when the others are healthy, because the cluster must keep its majority.
+    /// The nodes are killed and restarted one at a time, so that the cluster keeps its majority.
     OneByOne,
-    /// None is killed, because the run has no faults, or the majority needs every voter.
+    /// No node is restarted, because this is a run without faults on a deployed cluster, or because
+    /// the cluster must keep its majority and has fewer than three voters.
     None,
 }
 
@@ -50,7 +51,8 @@ impl Restart {
         }
     }
 
-    /// Restarts the nodes, and waits until they are back. After an interrupt, no node is killed.
+    /// Restarts the nodes, and waits until the cluster is healthy. After Ctrl-C or SIGTERM, it
+    /// fails instead of killing another node.
     pub(super) fn perform(
         self,
         cluster: &mut Cluster,
@@ -104,13 +106,15 @@ impl Restart {
     }
 }
 
-/// The reason why the checks at the end of a run count as not made.
+/// The suffix of an entry in the report's list of unchecked properties, if the reason is that the
+/// final checks were cut short.
 pub(super) const INCOMPLETE: &str = ": the final checks could not be completed";
 
-/// The keys of a run in a cluster of kvraft, with the checks that read and write them at its end.
+/// Access to the keys that a run has used in a kvraft cluster, for the reads, writes and
+/// comparisons after the last fault.
 pub(super) struct Keys<'a> {
     pub(super) contact: &'a Contact,
-    /// The prefix of the keys. It is empty if the cluster has no others.
+    /// The prefix of all keys of the run. It is empty if the run has the cluster to itself.
     pub(super) prefix: &'a str,
     /// The instant from which the timestamps of recorded operations are counted.
     pub(super) start: Instant,
@@ -140,8 +144,8 @@ impl Keys<'_> {
         }
     }
 
-    /// Returns the remaining milliseconds and the id of each lease of the run. Among the leases of
-    /// other clients, ours are known only by their keys.
+    /// Returns the remaining milliseconds and the id of each lease of the run. In a cluster shared
+    /// with other clients, it finds only the leases that have a key below the run's prefix.
     fn leases(&self, clerk: &Clerk) -> Result<Vec<(u64, LeaseId)>, ClerkError> {
         if self.prefix.is_empty() {
             return Ok(clerk.leases()?.iter().map(|it| (it.remaining_ms, it.lease)).collect());
@@ -234,7 +238,8 @@ impl Keys<'_> {
     }
 }
 
-/// Returns the keys and values in a range of `source`: the cluster, or one node.
+/// Reads the keys and values in `range` through `contact`. `source` names the node or nodes that
+/// are asked, for the error message.
 fn state(source: &str, contact: &Contact, range: Range) -> Result<Items, Failure> {
     let (_, state) = contact.clerk(TIMEOUT).and_then(|it| scan(&it, range)).map_err(|error| {
         Exit::Late.with_message(format!("after the last fault, a scan of {source} fails: {error}"))

@@ -137,8 +137,9 @@ impl Ended {
     }
 }
 
-/// Returns a value as it appears in a recording. That depends on the name of its key, without the
-/// prefix of the run.
+/// Converts a value that was read from `key` to its form in a recording, with `sim::as_read`. Only
+/// the key's last path segment is passed on, so that the run's prefix does not hide that the key is
+/// a counter.
 fn as_read(key: &[u8], value: &[u8]) -> Vec<u8> {
     sim::as_read(key.rsplit(|byte| *byte == b'/').next().unwrap_or(key), value)
 }

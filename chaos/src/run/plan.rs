@@ -14,13 +14,15 @@ use crate::fault::target::Layout;
 use crate::fault::{Fault, ProcessFault};
 use crate::host::network::Backend;
 
-/// The cluster for which faults are planned.
+/// The cluster for which faults are scheduled, and the limits on which faults are allowed in it.
 #[derive(Clone, Debug)]
 pub(crate) struct Scope {
     pub(crate) layout: Layout,
-    /// Whether somebody has deployed the cluster, so that it has other clients, too.
+    /// Whether the cluster is a deployed one (`--cluster`), which may have other clients, instead
+    /// of one that chaos starts.
     pub(crate) is_deployed: bool,
-    /// Whether every fault must leave clients a majority.
+    /// Whether faults must leave a majority up, connected and reachable by clients. That holds for
+    /// a deployed cluster without `--allow-outage`.
     pub(crate) keeps_majority: bool,
 }
 
@@ -34,7 +36,8 @@ impl Scope {
         }
     }
 
-    /// Returns whether this fault is possible and allowed.
+    /// Returns whether `fault` is possible in this cluster and, if `keeps_majority` is set, can be
+    /// injected without taking the majority away.
     pub(crate) fn admits(&self, fault: &Fault) -> bool {
         fault.check(&self.layout).is_ok()
             && (!self.keeps_majority || can_leave_majority(fault, &self.layout))
@@ -189,7 +192,7 @@ pub(crate) const DEFAULT_KINDS: [&str; 8] = [
 ];
 /// The word in `--faults` for every kind that is possible in this cluster and on this host.
 pub(crate) const ALL: &str = "all";
-/// The word in `--faults` for a run without any.
+/// The value of `--faults` that asks for a run without faults.
 pub(crate) const NONE: &str = "none";
 /// The kinds of faults that the iptables backend does not support.
 const ONLY_WITH_TUN: [&str; 5] =

@@ -11,15 +11,16 @@ use crate::exit::{Exit, Failure};
 /// The time limit of the requests that check and remove a prefix.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The keys of a run in a deployed cluster. They are removed when this is dropped, if not before.
+/// A guard for the key prefix of a run in a deployed cluster. Dropping it deletes all keys below
+/// the prefix, unless `remove` was called.
 pub(super) struct Prefix {
     contact: Contact,
     name: String,
     is_removed: bool,
 }
 
-/// Draws a new prefix below `parent`, and checks that it is empty and that chaos may use it. This
-/// changes no key.
+/// Returns a new random key prefix below `parent`, after checking that no key has it and that chaos
+/// may read and write there. This changes no key.
 ///
 /// # Errors
 ///
@@ -44,13 +45,14 @@ pub(crate) fn check(contact: &Contact, parent: &str) -> Result<String, Failure> 
     Ok(name)
 }
 
-/// Returns the command that removes the keys of a run.
+/// Returns the `kvcli` command with which a user can delete a run's keys, given their prefix
+/// `name`.
 pub(super) fn removal_command(name: &str) -> String {
     format!("kvcli delete --prefix {name}")
 }
 
 impl Prefix {
-    /// Takes charge of a prefix that [`check`] has drawn.
+    /// Creates the guard that deletes the keys below `name`, a prefix that [`check`] has returned.
     pub(super) fn new(contact: Contact, name: String) -> Prefix {
         Prefix { contact, name, is_removed: false }
     }
@@ -59,7 +61,8 @@ impl Prefix {
     ///
     /// # Errors
     ///
-    /// `Exit::Late`, with the command that does it later.
+    /// `Exit::Late` if the deletion fails. The message has the command with which the user can
+    /// delete the keys later.
     pub(super) fn remove(&mut self) -> Result<(), Failure> {
         self.is_removed = true;
         let removed = self.contact.clerk(TIMEOUT).and_then(|clerk| clerk.delete_prefix(&self.name));

@@ -141,8 +141,9 @@ const GAP_MIN: Duration = Duration::from_millis(1);
 const TIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 impl Scenario {
-    /// Combines and checks the settings of a run. `deployed` has the hosts of the cluster, if chaos
-    /// does not start one.
+    /// Combines the options, the scenario file and the defaults into the settings of a run, and
+    /// checks them. `deployed` has the hosts of a deployed cluster, or is `None` if chaos starts
+    /// its own.
     pub(crate) fn new(
         args: &RunArgs,
         system: Option<&System>,
@@ -291,7 +292,8 @@ impl Scenario {
         toml::to_string(&file).expect("TOML can hold strings and small numbers")
     }
 
-    /// Fails if a setting would change a deployed cluster, or a fault is not possible there.
+    /// Checks that the scenario can run on a deployed cluster. Fails if it configures the nodes, as
+    /// `node_args` does, or has a kind of fault that needs a cluster started by chaos.
     fn check_for_deployed(&self) -> Result<(), Failure> {
         for (name, is_set) in [
             ("disk", self.disk.is_some()),
@@ -530,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployed_cluster_gets_no_fault_of_its_files_and_no_outage_that_was_not_allowed() {
+    fn a_run_on_a_deployed_cluster_rejects_file_faults_node_settings_and_unapproved_outages() {
         let deployed =
             |text: &str, flags: &[&str]| scenario_for(Some(Layout::numbered(3, 1)), text, flags);
         let step = |words| format!("[[fault]]\nat = '3s'\nfor = '2s'\ninject = '{words}'");

@@ -9,7 +9,8 @@ use crate::cluster::Cluster;
 /// The interval between two updates of the terminal's status line.
 const STATUS_EVERY: Duration = Duration::from_millis(250);
 
-/// A status line that is rewritten on a terminal.
+/// A line on the terminal that shows a run's request rate, leader and active faults, and is updated
+/// in place.
 pub(super) struct StatusLine<W> {
     terminal: W,
     is_terminal: bool,
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn closing_the_terminal_does_not_end_a_run() {
+    fn the_status_line_ignores_errors_when_writing_to_the_terminal() {
         let full = || File::options().write(true).open("/dev/full").expect("every Linux has it");
         assert!(full().write_all(b"x").is_err(), "it takes nothing");
         let mut status_line = StatusLine::new(full(), true);

@@ -223,7 +223,7 @@ impl Script {
         Script { prefix: prefix.to_owned(), ..self }
     }
 
-    /// Returns the key with this name below the prefix of the run.
+    /// Returns the key that consists of the run's prefix followed by `name`.
     fn key(&self, name: impl AsRef<[u8]>) -> Vec<u8> {
         [self.prefix.as_bytes(), name.as_ref()].concat()
     }
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn every_workload_stays_below_the_prefix_of_its_run() {
+    fn every_workload_stays_below_the_key_prefix_of_its_run_in_all_reads_writes_and_scans() {
         let prefix = format!("{}01234567/", "p".repeat(32));
         let Range { from: first, to: end, .. } = Range::prefix(&*prefix);
         for workload in Workload::value_variants() {

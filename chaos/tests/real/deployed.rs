@@ -1,5 +1,5 @@
-//! Tests faults and runs on clusters that chaos did not start, and that it reaches through a
-//! command for each host.
+//! Tests faults and runs on deployed clusters: those that `chaos` did not start, and whose hosts it
+//! reaches through a command such as `ssh`.
 
 use tests::host;
 
@@ -11,10 +11,10 @@ use crate::up::counter;
 const PIDS: &str = r"grep -slaP '^kvnode\x00run\x00' /proc/[0-9]*/cmdline | sort | grep .";
 /// The script that succeeds if a node is paused.
 const IS_PAUSED: &str = "grep -q '(kvnode) T' /proc/[0-9]*/stat";
-/// The command that succeeds if no guard runs. Without `-q`, grep would also fail if any process
-/// ended while it reads.
+/// The command that succeeds if no `chaos-guard`, the process that ends a fault at its deadline, is
+/// running. Without `-q`, grep would also fail if any process ended while it reads.
 const HAS_NO_GUARD: &str = "! grep -qx chaos-guard /proc/[0-9]*/comm";
-/// The options of a run that is as short and as light as possible.
+/// The options that make `chaos run` as short and as light as possible.
 const SHORT: &str = "--yes --time 8s --clients 4 --rate 100";
 
 #[test]
@@ -72,8 +72,8 @@ fn a_partition_deposes_the_leader_of_nodes_that_share_a_machine() {
 }
 
 #[test]
-fn hosts_may_have_names_and_ipv6_addresses() {
-    let name = "hosts_may_have_names_and_ipv6_addresses";
+fn partitions_work_on_hosts_given_by_name_or_ipv6_address() {
+    let name = "partitions_work_on_hosts_given_by_name_or_ipv6_address";
     if Lan::is_unavailable(name) || host::lacks("ipv6", name) {
         return;
     }
@@ -94,8 +94,9 @@ fn hosts_may_have_names_and_ipv6_addresses() {
 }
 
 #[test]
-fn a_fault_that_would_meet_no_packet_is_refused() {
-    if Lan::is_unavailable("a_fault_that_would_meet_no_packet_is_refused") {
+fn a_network_fault_whose_firewall_rules_would_match_no_packet_is_refused() {
+    if Lan::is_unavailable("a_network_fault_whose_firewall_rules_would_match_no_packet_is_refused")
+    {
         return;
     }
     let lan = Lan::start(
@@ -111,9 +112,9 @@ fn a_fault_that_would_meet_no_packet_is_refused() {
 }
 
 #[test]
-fn healing_is_verified_can_be_repeated_and_ends_a_timed_fault_from_any_directory() {
+fn heal_ends_a_timed_fault_from_any_directory_and_can_be_retried_if_a_node_fails_to_start() {
     if Lan::is_unavailable(
-        "healing_is_verified_can_be_repeated_and_ends_a_timed_fault_from_any_directory",
+        "heal_ends_a_timed_fault_from_any_directory_and_can_be_retried_if_a_node_fails_to_start",
     ) {
         return;
     }
@@ -155,8 +156,10 @@ fn healing_is_verified_can_be_repeated_and_ends_a_timed_fault_from_any_directory
 }
 
 #[test]
-fn the_hosts_end_their_faults_at_the_deadline_without_a_controller() {
-    if Lan::is_unavailable("the_hosts_end_their_faults_at_the_deadline_without_a_controller") {
+fn the_hosts_end_their_faults_at_the_deadline_after_chaos_inject_has_exited() {
+    if Lan::is_unavailable(
+        "the_hosts_end_their_faults_at_the_deadline_after_chaos_inject_has_exited",
+    ) {
         return;
     }
     let lan = Lan::with_cluster();
@@ -171,9 +174,9 @@ fn the_hosts_end_their_faults_at_the_deadline_without_a_controller() {
 }
 
 #[test]
-fn any_command_ends_a_fault_whose_guard_was_killed_even_behind_a_noisy_login() {
+fn chaos_status_ends_an_overdue_fault_whose_guard_process_died_even_if_the_login_prints_text() {
     if Lan::is_unavailable(
-        "any_command_ends_a_fault_whose_guard_was_killed_even_behind_a_noisy_login",
+        "chaos_status_ends_an_overdue_fault_whose_guard_process_died_even_if_the_login_prints_text",
     ) {
         return;
     }
@@ -188,9 +191,9 @@ fn any_command_ends_a_fault_whose_guard_was_killed_even_behind_a_noisy_login() {
 }
 
 #[test]
-fn a_node_is_recognised_behind_translated_ports_and_apart_from_a_namesake_on_its_host() {
+fn chaos_finds_the_right_node_behind_nat_and_beside_another_clusters_node_of_the_same_name() {
     if Lan::is_unavailable(
-        "a_node_is_recognised_behind_translated_ports_and_apart_from_a_namesake_on_its_host",
+        "chaos_finds_the_right_node_behind_nat_and_beside_another_clusters_node_of_the_same_name",
     ) {
         return;
     }
@@ -218,9 +221,9 @@ fn a_host_can_be_healed_on_its_own_without_the_cluster_file() {
 }
 
 #[test]
-fn no_fault_begins_without_consent_or_takes_the_majority_unless_that_is_allowed() {
+fn no_fault_begins_without_consent_and_one_that_breaks_the_majority_needs_allow_outage() {
     if Lan::is_unavailable(
-        "no_fault_begins_without_consent_or_takes_the_majority_unless_that_is_allowed",
+        "no_fault_begins_without_consent_and_one_that_breaks_the_majority_needs_allow_outage",
     ) {
         return;
     }
@@ -257,8 +260,9 @@ fn no_fault_begins_without_consent_or_takes_the_majority_unless_that_is_allowed(
 }
 
 #[test]
-fn a_fault_is_refused_if_a_learner_has_become_a_voter_since_its_plan() {
-    let name = "a_fault_is_refused_if_a_learner_has_become_a_voter_since_its_plan";
+fn a_fault_is_refused_if_a_targeted_learner_becomes_a_voter_while_chaos_awaits_confirmation() {
+    let name =
+        "a_fault_is_refused_if_a_targeted_learner_becomes_a_voter_while_chaos_awaits_confirmation";
     if Lan::is_unavailable(name) || host::lacks("terminal", name) {
         return;
     }
@@ -277,9 +281,9 @@ fn a_fault_is_refused_if_a_learner_has_become_a_voter_since_its_plan() {
 }
 
 #[test]
-fn a_file_that_does_not_fit_the_cluster_stops_a_run_before_its_first_fault() {
+fn a_file_that_does_not_fit_the_deployed_cluster_stops_chaos_run_before_its_first_fault() {
     if Lan::is_unavailable(
-        "a_file_that_does_not_fit_the_cluster_stops_a_run_before_its_first_fault",
+        "a_file_that_does_not_fit_the_deployed_cluster_stops_chaos_run_before_its_first_fault",
     ) {
         return;
     }
@@ -318,8 +322,10 @@ fn a_file_that_does_not_fit_the_cluster_stops_a_run_before_its_first_fault() {
 }
 
 #[test]
-fn a_busy_node_of_another_cluster_does_not_pass_for_the_right_one() {
-    if Lan::is_unavailable("a_busy_node_of_another_cluster_does_not_pass_for_the_right_one") {
+fn chaos_doctor_detects_another_clusters_node_even_if_it_keeps_getting_new_connections() {
+    if Lan::is_unavailable(
+        "chaos_doctor_detects_another_clusters_node_even_if_it_keeps_getting_new_connections",
+    ) {
         return;
     }
     let lan = Lan::with_cluster();
@@ -334,8 +340,8 @@ fn a_busy_node_of_another_cluster_does_not_pass_for_the_right_one() {
 }
 
 #[test]
-fn a_firewall_whose_rules_cannot_be_listed_gets_no_fault() {
-    if Lan::is_unavailable("a_firewall_whose_rules_cannot_be_listed_gets_no_fault") {
+fn a_partition_is_refused_if_the_hosts_firewall_rules_cannot_be_listed() {
+    if Lan::is_unavailable("a_partition_is_refused_if_the_hosts_firewall_rules_cannot_be_listed") {
         return;
     }
     let lan = Lan::with_cluster();
@@ -402,8 +408,10 @@ fn a_run_on_a_deployed_cluster_passes_and_leaves_other_keys_and_rules_as_they_we
 }
 
 #[test]
-fn a_run_without_faults_needs_no_host_and_finds_stale_reads() {
-    if Lan::is_unavailable("a_run_without_faults_needs_no_host_and_finds_stale_reads") {
+fn a_run_without_faults_needs_no_access_to_the_hosts_and_still_detects_stale_reads() {
+    if Lan::is_unavailable(
+        "a_run_without_faults_needs_no_access_to_the_hosts_and_still_detects_stale_reads",
+    ) {
         return;
     }
     let lan = Lan::with_cluster();
@@ -420,9 +428,9 @@ fn a_run_without_faults_needs_no_host_and_finds_stale_reads() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_run_names_a_host_that_is_lost_and_its_faults_end_even_if_the_controller_is_killed() {
+fn a_run_reports_a_lost_host_and_its_faults_end_even_if_the_chaos_process_is_killed() {
     if Lan::is_unavailable(
-        "a_run_names_a_host_that_is_lost_and_its_faults_end_even_if_the_controller_is_killed",
+        "a_run_reports_a_lost_host_and_its_faults_end_even_if_the_chaos_process_is_killed",
     ) {
         return;
     }

@@ -1,5 +1,5 @@
-//! Machines on one network, with a cluster that chaos has not started. They are namespaces that end
-//! with the test, and `ip netns exec` stands in for SSH.
+//! A simulated network of machines, with a cluster that `chaos` has not started. The machines are
+//! Linux namespaces that end with the test, and `ip netns exec` stands in for SSH.
 
 use std::process::{Child, Command, Stdio};
 
@@ -7,7 +7,8 @@ use serde_json::Value;
 use tests::wait::{WAIT_MAX, wait_for, wait_until};
 use tests::{CommandOutput, host, process, programs};
 
-/// The script that prepares the controller's machine, and then keeps its namespaces alive.
+/// The script that sets up the network and the machine on which the tests run `chaos`, and then
+/// keeps their namespaces alive.
 const BOOT: &str = "
     mount -t tmpfs run /run
     mkdir /run/work
@@ -17,18 +18,21 @@ const BOOT: &str = "
     touch /run/ready
     while :; do sleep 1000; done";
 
-/// The machine of the controller, on which tests run their scripts.
+/// A simulated network of machines. Tests run their scripts on one of them, from which `chaos`
+/// reaches the others.
 pub(crate) struct Lan {
     unshare: Child,
 }
 
 impl Lan {
-    /// Returns whether the test `name` must be skipped because this machine cannot make a network.
+    /// Returns whether the test `name` must be skipped because network namespaces, mounts or
+    /// `iptables` are not available.
     pub(crate) fn is_unavailable(name: &str) -> bool {
         ["netns", "mount", "iptables"].into_iter().any(|facility| host::lacks(facility, name))
     }
 
-    /// Creates the controller's machine, and runs `setup` there, with the functions of lan.sh.
+    /// Creates the network, and runs the shell script `setup`, which can add machines and nodes
+    /// with the functions of `lan.sh`.
     pub(crate) fn start(setup: &str) -> Lan {
         let mut command = Command::new("unshare");
         command.args("--net --pid --fork --kill-child --mount-proc bash -ec".split(' ')).arg(BOOT);
@@ -45,7 +49,8 @@ impl Lan {
         Lan::start("for n in 1 2 3; do machine $n 10.0.0.$n; done; cluster 10.0.0.{1,2,3} 1")
     }
 
-    /// Runs a script in the directory of the cluster, and accepts any exit code.
+    /// Runs a shell script in `/run/work` on the machine from which `chaos` is run, and returns its
+    /// output whatever the exit code. The script can use the functions of `lan.sh`.
     pub(crate) fn try_run(&self, script: &str) -> CommandOutput {
         let namespace = |kind| format!("/proc/{}/ns/{kind}", self.unshare.id());
         let mut command = programs::command("nsenter");
@@ -69,7 +74,7 @@ impl Lan {
         String::from_utf8(stdout).expect("text").trim_end().to_owned()
     }
 
-    /// Runs `chaos` with these words on the cluster of cluster.toml.
+    /// Runs `chaos` with the arguments `words` and `--cluster cluster.toml`.
     pub(crate) fn chaos(&self, words: &str) -> CommandOutput {
         self.try_run(&format!("chaos {words} --cluster cluster.toml"))
     }
@@ -90,7 +95,8 @@ impl Lan {
         });
     }
 
-    /// Waits until the only active fault has a counter with this name.
+    /// Waits until `chaos status` shows `counter`, such as `packets_cut`, for an active fault,
+    /// which proves that the fault has had an effect.
     #[track_caller]
     pub(crate) fn wait_for_effect(&self, counter: &str) {
         let script = format!("chaos status --cluster cluster.toml | grep '^fault .*{counter}'");

@@ -91,8 +91,8 @@ fn invalid_commands_are_refused_and_inject_no_fault() {
 }
 
 #[test]
-fn a_node_is_replaced_although_the_first_node_cannot_know_of_it() {
-    if lacks("a_node_is_replaced_although_the_first_node_cannot_know_of_it") {
+fn chaos_replaces_a_node_while_the_first_node_is_cut_off_and_misses_the_change() {
+    if lacks("chaos_replaces_a_node_while_the_first_node_is_cut_off_and_misses_the_change") {
         return;
     }
     let up = Up::start(5);

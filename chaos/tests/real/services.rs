@@ -22,7 +22,8 @@ fn machine() -> Machine {
     machine
 }
 
-/// Runs `chaos` with these words, and returns the last line of its JSON output and its warnings.
+/// Runs `chaos` with the arguments `words`, which must succeed. Returns the last line of its JSON
+/// output, and its standard error.
 fn chaos(machine: &Machine, words: &str) -> (Value, String) {
     let ran = machine.try_run(&format!("chaos {words} --cluster /srv/cluster.toml --json"));
     let ran = ran.expect("the machine runs").expect_code(0);
@@ -74,8 +75,9 @@ fn a_service_stays_killed_until_it_is_healed_and_chaos_warns_of_its_watchdog() {
 
 #[test]
 #[ignore = "full tier"]
-fn the_page_on_deployed_clusters_works_over_ssh_on_a_cluster_of_the_playbook() {
-    let name = "the_page_on_deployed_clusters_works_over_ssh_on_a_cluster_of_the_playbook";
+fn the_commands_in_deployed_md_work_over_ssh_on_a_cluster_set_up_by_the_ansible_playbook() {
+    let name =
+        "the_commands_in_deployed_md_work_over_ssh_on_a_cluster_set_up_by_the_ansible_playbook";
     if Site::is_unavailable(name) || host::lacks("iptables", name) {
         return;
     }

@@ -1,5 +1,6 @@
-//! Remembers which server has sent the last page of each unfinished list. The next page comes from
-//! there too, because another server might be far away, or have to catch up first.
+//! Remembers which server sent the latest page of each unfinished range read. The next page is
+//! requested from the same server, because another one might be far away, or have to catch up
+//! first.
 
 use std::collections::VecDeque;
 
@@ -8,18 +9,20 @@ use wire::{At, Query};
 use super::servers::ServerId;
 use crate::request::Request;
 
-/// The number of pages that are remembered. Older lists have ended, or go on at the leader.
+/// The number of recent pages whose servers are remembered. A list whose latest page has been
+/// forgotten continues at the leader.
 const PAGES_MAX: usize = 256;
 
-/// Identifies the request for a page by its position and a checksum of its range. If two requests
-/// get the same id, one of them merely asks another server.
+/// Identifies the request for a page of a list by the log position that it reads and a checksum of
+/// its key range. A collision is harmless: one of the requests merely goes to another server.
 type PageId = (At, u32);
 
 #[derive(Default, Debug)]
 pub(super) struct Lists(VecDeque<(PageId, ServerId)>);
 
 impl Lists {
-    /// Notes that `server` has sent the page before `next`.
+    /// Records that `next`, the request for a list's next page, should go to `server`, which has
+    /// sent the previous page.
     pub(super) fn expect(&mut self, next: &Request, server: ServerId) {
         if let Some(page) = page_id(next) {
             self.0.truncate(PAGES_MAX - 1);
@@ -27,7 +30,8 @@ impl Lists {
         }
     }
 
-    /// Returns the server that has sent the page before that of `request`, if it is known.
+    /// Returns the server that sent the previous page of the list that `request` continues, if
+    /// known.
     pub(super) fn server_of(&self, request: &Request) -> Option<ServerId> {
         let wanted = page_id(request)?;
         self.0.iter().find(|(page, _)| *page == wanted).map(|(_, server)| *server)

@@ -37,7 +37,7 @@ impl Core {
         self.refresh.while_idle = true;
     }
 
-    /// Returns the addresses that requests may try.
+    /// Returns the addresses of all known servers, except those of former members.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.servers.candidates().map(|id| self.servers.get(id).address.clone()).collect()
     }

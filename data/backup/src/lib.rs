@@ -29,9 +29,10 @@ const MARK: u8 = 0;
 const PREAMBLE_LEN: usize = 1 + size_of::<u64>();
 const READ_LEN: u64 = 256 << 10;
 
-/// The offset and the bytes of the magic number in a snapshot of etcd, which is a file of bbolt.
+/// The offset and the bytes of the magic number by which a snapshot of etcd (a bbolt database file)
+/// is recognised.
 pub const ETCD_MAGIC: (usize, &[u8]) = (16, b"\xed\xda\x0c\xed");
-/// The advice for somebody who has given us a snapshot of etcd.
+/// The error text for a user who passes a snapshot of etcd where a kvraft backup is expected.
 pub const ETCD_ADVICE: &str = "it is a snapshot of etcd. Restore it with etcd's own tools, start \
                                that etcd, and copy its keys and leases with: kvetcd import URL";
 
@@ -192,8 +193,8 @@ impl<R: Read> Reader<R> {
         Ok(Reader { file, decoder, content, bytes, tail: Vec::new() })
     }
 
-    /// Makes the reader keep the replies of sessions, which it otherwise skips. Log entries can be
-    /// applied only to a state that has them, because they show which writes are retries.
+    /// Makes the reader decode the replies that are stored with each client session, which it
+    /// otherwise skips. A state needs them to recognise retried writes in later log entries.
     pub fn with_replies(mut self) -> Reader<R> {
         self.content.keeps_replies = true;
         self

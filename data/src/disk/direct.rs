@@ -49,7 +49,8 @@ impl DirectWriter {
     }
 }
 
-/// Turns reads at any offset into direct reads of whole blocks, into aligned memory.
+/// Reads any range of a file past the page cache, by making direct reads of the whole blocks around
+/// that range into aligned memory.
 pub(crate) struct DirectReader {
     /// The file, opened again for direct reads. `None`: the system does not support them.
     direct: Option<File>,
@@ -96,8 +97,9 @@ impl DirectReader {
     }
 }
 
-/// Extends a range of a file to whole pages of any size. The kernel does not drop a page from its
-/// cache if it is asked to drop only a part of it.
+/// Extends a byte range of a file to multiples of `PAGE_LEN_MAX`, so that it covers whole pages of
+/// the page cache, whatever their size. The kernel does not drop a page if it is asked to drop only
+/// a part of it.
 fn whole_pages(range: Range<u64>) -> Range<u64> {
     range.start - range.start % PAGE_LEN_MAX..range.end.next_multiple_of(PAGE_LEN_MAX)
 }
@@ -113,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_is_dropped_from_the_cache_with_its_whole_page_of_up_to_64_kib() {
+    fn a_range_to_drop_from_the_page_cache_is_extended_to_multiples_of_64_kib() {
         assert_eq!(whole_pages(68 << 10..72 << 10), 64 << 10..128 << 10);
         assert_eq!(whole_pages(60 << 10..68 << 10), 0..128 << 10);
         assert_eq!(whole_pages(0..64 << 10), 0..64 << 10);

@@ -71,19 +71,20 @@ struct IncomingFile {
 /// Receives the content of a node's snapshot while recovery checks its file, so that a start reads
 /// the file only once.
 pub trait SnapshotLoader {
-    /// Announces a snapshot. Any earlier one has turned out to be damaged, and must be forgotten.
+    /// Starts loading a snapshot. Content that was pushed before this call came from a damaged
+    /// snapshot, and must be discarded.
     fn begin(&mut self);
-    /// Adds the next piece of content, whose checksum is right.
+    /// Adds the next piece of the snapshot's content, whose checksum has been verified.
     fn push(&mut self, content: &[u8]);
 }
 
-/// The loader that ignores the content.
+/// A loader that discards the snapshot's content.
 impl SnapshotLoader for () {
     fn begin(&mut self) {}
     fn push(&mut self, _: &[u8]) {}
 }
 
-/// The loader that collects the content.
+/// A loader that collects the snapshot's content in the vector.
 impl SnapshotLoader for Vec<u8> {
     fn begin(&mut self) {
         self.clear();
@@ -125,8 +126,8 @@ pub fn newest_snapshot_len(disk: &mut dyn Disk) -> Option<u64> {
     disk.open(&snapshot_path(last)).and_then(|file| file.size()).ok()
 }
 
-/// Finds the newest snapshot that is intact, and passes its content to `loader`. Also returns the
-/// damaged ones after it, newest first.
+/// Finds the newest intact snapshot, and passes its content to `loader`. Also returns the last
+/// entry and the error of each newer snapshot that is damaged, newest first.
 pub(crate) fn survey(
     disk: &mut dyn Disk,
     cluster_id: ClusterId,

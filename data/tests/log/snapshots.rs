@@ -576,7 +576,7 @@ fn a_damaged_newest_snapshot_stops_the_start_before_other_files_are_changed() {
 }
 
 #[test]
-fn a_loader_gets_only_the_older_snapshot_if_the_newest_is_damaged_halfway() {
+fn a_loader_gets_only_the_older_snapshot_if_the_newest_is_damaged_at_its_end() {
     let mut log = Log::new();
     for _ in 0..9 {
         log.append(b"value");
@@ -592,7 +592,7 @@ fn a_loader_gets_only_the_older_snapshot_if_the_newest_is_damaged_halfway() {
 }
 
 #[test]
-fn a_start_reads_its_snapshot_once_and_as_much_of_its_log_as_may_stay_in_memory() {
+fn a_start_reads_its_snapshot_once_and_rereads_only_the_log_that_exceeds_the_replay_cache() {
     const SNAPSHOT_LEN: usize = 4 << 20;
     let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut disk = RealDisk::create(root.path()).unwrap();

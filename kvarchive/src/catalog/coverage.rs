@@ -5,11 +5,12 @@ use raft::Index;
 use super::Stretch;
 use crate::name::LogName;
 
-/// Disjoint ranges, in order. The log leads from the first position of each to its last.
+/// The ranges of positions for which the archive has all log entries, disjoint and in order. Each
+/// range begins at the position before its first entry.
 pub(super) struct Coverage(Vec<Stretch>);
 
 impl Coverage {
-    /// Merges the ranges of objects, which must be sorted by their first position.
+    /// Merges the position ranges of log objects, which must be sorted by their first position.
     pub(super) fn of<'a>(objects: impl Iterator<Item = &'a LogName>) -> Coverage {
         let mut ranges: Vec<Stretch> = Vec::new();
         for object in objects {
@@ -23,7 +24,8 @@ impl Coverage {
         Coverage(ranges)
     }
 
-    /// Returns the last position to which the objects lead from `from`, which may be `from` itself.
+    /// Returns the last position up to which every entry after `from` is covered. That is `from`
+    /// itself if the next entry is missing.
     pub(super) fn reach(&self, from: Index) -> Index {
         let begun = &self.0[..self.0.partition_point(|range| range.first <= from)];
         begun.last().map_or(from, |range| range.last.max(from))

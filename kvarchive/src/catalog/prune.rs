@@ -1,22 +1,27 @@
-//! Chooses the objects that no kept time needs.
+//! Chooses the archive's objects to delete: those that are not needed to restore any moment within
+//! the retention period (`--keep`).
 
 use super::timeline::{Point, Timeline};
 use super::{Base, Catalog};
 use crate::name::{KeyTag, LogName, Object};
 
-/// The objects to delete, in two steps. The archive is valid wherever the deletion is interrupted.
+/// The objects to delete from an archive, in two steps: all of `first`, and afterwards `then`. In
+/// that order the archive stays valid wherever the deletion is interrupted.
 #[derive(Default)]
 pub(crate) struct Pruning {
-    /// The last parts of bases. Without them the rest no longer looks like a base with a gap.
+    /// The last part of each base to delete. Without its last part, a half-deleted base counts as
+    /// unfinished rather than damaged.
     pub(crate) first: Vec<Object>,
     pub(crate) then: Vec<Object>,
 }
 
 impl Pruning {
-    /// Plans the deletion of what only times before `cutoff_ms` need, by an archiver with `key`.
+    /// Chooses the objects that are needed only to restore times before `cutoff_ms`. `key`
+    /// identifies the encryption keys of the archiver that prunes.
     ///
-    /// The holder of one key cannot use the objects of another. So only those of `key` count as
-    /// enough to restore a time, and the others stay until they are all older than that.
+    /// The holder of one private key cannot read objects that are encrypted for another. So the
+    /// objects of `key` alone must suffice for later times, and those of any other key stay until
+    /// all its log objects are too old.
     pub(crate) fn plan(catalog: &Catalog, key: KeyTag, cutoff_ms: u64, now_ms: u64) -> Pruning {
         let mut pruning = Pruning::default();
         let own = catalog.of_key(key);
@@ -65,7 +70,8 @@ impl Pruning {
     }
 }
 
-/// Returns whether a log object ends before `start`. In an idle cluster only its time tells.
+/// Returns whether the log object `name` ends before `start`. Positions are compared first, and
+/// times only if the positions are equal, as in an idle cluster.
 fn is_before(name: &LogName, start: Point) -> bool {
     Point { position: name.last, time_ms: name.time_ms.unwrap_or(0) } < start
 }

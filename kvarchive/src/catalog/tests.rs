@@ -9,7 +9,8 @@ pub(crate) const CLUSTER: Cluster = Cluster { id: ClusterId(1), origin: 2 };
 pub(crate) const KEY: KeyTag = KeyTag(1);
 const NOW_MS: u64 = 10_000_000;
 
-/// Returns a log object whose time is given in seconds.
+/// Returns a log object with the entries after `after` up to `last`. `time_s` is the time in its
+/// name, in seconds, or `None` for an object without a trusted time.
 pub(crate) fn log(after: u64, last: u64, time_s: impl Into<Option<u64>>) -> Object {
     let time_ms = time_s.into().map(|time_s| 1000 * time_s);
     let name =
@@ -42,7 +43,8 @@ fn stretches(objects: &[Object]) -> Vec<[u64; 2]> {
     catalog(objects).stretches().iter().map(|stretch| [stretch.first.0, stretch.last.0]).collect()
 }
 
-/// Returns the positions between which the replay for a time stops.
+/// Returns the lowest and highest position at which a restore of `time_s` from `objects` may stop,
+/// or the reason why that time cannot be restored.
 fn goal(objects: &[Object], time_s: u64) -> Result<[u64; 2], String> {
     let goal = Timeline::of(&catalog(objects)).goal(1000 * time_s);
     goal.map(|Goal { from, until, .. }| [from.0, until.0])
@@ -54,7 +56,7 @@ fn pruned(objects: &[Object], cutoff_s: u64) -> Vec<Object> {
 }
 
 #[test]
-fn a_base_counts_only_with_all_its_parts() {
+fn a_base_is_restorable_only_if_none_of_its_parts_is_missing() {
     let parts = [part(5, 0, 0, false), part(5, 0, 1, false), part(5, 0, 2, true)];
     assert_eq!(stretches(&parts), [[5, 5]]);
     for missing in parts {
@@ -80,7 +82,7 @@ fn a_base_that_the_log_has_not_reached_yet_is_no_gap() {
 }
 
 #[test]
-fn a_time_outside_the_archive_is_refused_and_an_idle_time_is_not() {
+fn a_time_outside_the_archive_is_refused_but_one_at_which_the_cluster_was_idle_is_restorable() {
     let objects = [log(0, 3, 3), base(5, 5), log(3, 10, 10), log(10, 10, 70)];
     assert!(goal(&objects, 9).unwrap_err().contains("begins at 1970-01-01T00:00:10.000Z"));
     assert_eq!(goal(&objects, 10), Ok([10, 10]));
@@ -89,7 +91,7 @@ fn a_time_outside_the_archive_is_refused_and_an_idle_time_is_not() {
 }
 
 #[test]
-fn a_time_at_which_the_clocks_disagreed_needs_a_position_unless_another_archiver_trusts_it() {
+fn a_time_at_which_the_clocks_disagreed_is_refused_unless_another_archiver_saved_trusted_times() {
     let one = [base(0, 0), log(0, 10, 10), log(10, 20, None), log(20, 30, 30), log(30, 40, 40)];
     assert!(goal(&one, 25).unwrap_err().contains("Give a position from 10 to 30"));
     assert_eq!(goal(&one, 35), Ok([30, 40]));
@@ -97,7 +99,7 @@ fn a_time_at_which_the_clocks_disagreed_needs_a_position_unless_another_archiver
 }
 
 #[test]
-fn a_time_that_has_occurred_twice_needs_a_position() {
+fn restoring_a_time_is_refused_if_it_occurred_twice_because_the_clocks_were_set_back() {
     let objects = [base(0, 0), log(0, 1, 10), log(1, 2, 50), log(2, 3, 30), log(3, 4, 70)];
     assert!(goal(&objects, 40).unwrap_err().contains("twice"));
     assert_eq!((goal(&objects, 20), goal(&objects, 60)), (Ok([1, 2]), Ok([3, 4])));
@@ -121,7 +123,7 @@ fn pruning_keeps_the_last_state_however_old_it_is() {
 }
 
 #[test]
-fn pruning_goes_past_a_time_that_lies_in_the_future() {
+fn a_log_object_dated_in_the_future_does_not_block_pruning() {
     let old = [base(0, 0), log(0, 10, 10), log(10, 20, 99_999)];
     let objects = [&old[..], &[base(25, 25), log(20, 30, 30)]].concat();
     assert_eq!(pruned(&objects, 29), []);
@@ -129,7 +131,7 @@ fn pruning_goes_past_a_time_that_lies_in_the_future() {
 }
 
 #[test]
-fn the_objects_of_another_key_stay_until_all_of_them_are_too_old() {
+fn pruning_keeps_the_objects_of_another_encryption_key_until_all_of_them_are_too_old() {
     let other = [base(0, 0), log(0, 10, 10), log(10, 25, 25)].map(|it| with_key(it, KeyTag(2)));
     let own = [base(15, 15), log(10, 20, 20), base(28, 28), log(20, 30, 30)];
     let objects = [&other[..], &own].concat();
@@ -137,8 +139,9 @@ fn the_objects_of_another_key_stay_until_all_of_them_are_too_old() {
     assert!(other.iter().all(|object| pruned(&objects, 30).contains(object)));
 }
 
-/// Returns archives of two archivers with holes, untimed objects, idle times and broken bases. The
-/// cluster is at position `second / 3`, and the clocks may be set back by 20 s half way.
+/// Generates random archives with overlapping log objects, holes, objects without a time, idle
+/// periods and unfinished bases. The cluster advances by one position every 3 s, and in some
+/// archives the clocks are set back by 20 s half way.
 fn archives() -> impl Strategy<Value = Vec<Object>> {
     let logs = prop::collection::vec((0..100_u64, 0..30_u64, 0..8_u8), 0..40);
     let bases = prop::collection::vec((0..100_u64, 0..4_u8), 0..6);
@@ -160,7 +163,7 @@ fn archives() -> impl Strategy<Value = Vec<Object>> {
 
 proptest! {
     #[test]
-    fn every_kept_time_can_be_restored_wherever_pruning_is_interrupted(
+    fn every_time_after_the_cutoff_stays_restorable_wherever_pruning_is_interrupted(
         objects in archives(),
         cutoff_s in 0..140_u64,
         seed: u64,

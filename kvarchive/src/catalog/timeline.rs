@@ -1,4 +1,4 @@
-//! Finds the positions that belong to a time.
+//! Translates a wall-clock time into the log positions at which a restore of that time may stop.
 //!
 //! The name of each log object gives a *point*: a position, and a time at which the cluster was
 //! there. Both the cluster's clocks and the archiver's have agreed on it. The times of single
@@ -12,7 +12,7 @@ use super::{Catalog, Stretch};
 use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::time::shown;
 
-/// A position that can be restored, and a time at which the cluster was there.
+/// A restorable log position, together with a wall-clock time at which the cluster was at it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Point {
     pub(crate) position: Index,
@@ -21,25 +21,29 @@ pub(crate) struct Point {
 
 /// A span of time in which every moment can be restored.
 pub(crate) struct Span {
-    /// The points, sorted by position. There is at least one.
+    /// The known pairs of position and time in this span, sorted by position. There is at least
+    /// one.
     points: Vec<Point>,
-    /// The latest of their times. Those of two archivers may be slightly out of order.
+    /// The latest time among `points`. It need not be that of the last point, because the times
+    /// from two archivers may be slightly out of order.
     pub(crate) last_ms: u64,
     pub(crate) stretch: Stretch,
 }
 
-/// Where a replay stops.
+/// Where a replay of the archived log stops: at a position from `from` to `until`, which is chosen
+/// by comparing the times of the entries with `time_ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Goal {
-    /// The position up to which all entries are applied.
+    /// The earliest position at which the replay may stop. All entries up to it are applied.
     pub(crate) from: Index,
-    /// The position after which none is.
+    /// The latest position at which the replay may stop. No entry after it is applied.
     pub(crate) until: Index,
-    /// In between, the replay stops before the first entry with a later time than this.
+    /// The wall-clock time to restore. Between `from` and `until`, the replay stops before the
+    /// first entry with a later time.
     pub(crate) time_ms: u64,
 }
 
-/// The times that a catalog can restore.
+/// The spans of wall-clock time that can be restored from one cluster's archive.
 pub(crate) struct Timeline {
     /// The spans, sorted by position.
     pub(crate) spans: Vec<Span>,
@@ -90,17 +94,18 @@ impl Timeline {
         Timeline { spans }
     }
 
-    /// Returns all points, sorted by position.
+    /// Returns the known pairs of position and time from all spans, sorted by position.
     pub(crate) fn points(&self) -> impl Iterator<Item = Point> {
         self.spans.iter().flat_map(|span| span.points.iter().copied())
     }
 
-    /// Returns the time up to which the newest state is known to have lasted.
+    /// Returns the time at which the last span ends, or `None` if no time can be restored.
     pub(crate) fn end_ms(&self) -> Option<u64> {
         self.spans.last().map(|span| span.last_ms)
     }
 
-    /// Returns where to stop for the state at `time_ms`, or why the archive cannot tell.
+    /// Returns where a replay must stop to restore the state at `time_ms`. Fails with a message for
+    /// the user if the archive lacks that time, or has it twice.
     pub(crate) fn goal(&self, time_ms: u64) -> Result<Goal, String> {
         let has_time = |span: &&Span| (span.first().time_ms..=span.last_ms).contains(&time_ms);
         match self.spans.iter().filter(has_time).collect::<Vec<_>>()[..] {
@@ -115,7 +120,8 @@ impl Timeline {
         }
     }
 
-    /// Returns where `time_ms` lies, even in a gap or outside the archive, which ends at `end`.
+    /// Returns where a replay should stop for `time_ms`, like [`Timeline::goal`], but also accepts
+    /// a time in a gap or outside the archive. `end` is the archive's last position.
     pub(crate) fn rough_goal(&self, time_ms: u64, end: Index) -> Goal {
         between(self.points(), time_ms, Index(0), end)
     }
@@ -150,8 +156,8 @@ impl Timeline {
     }
 }
 
-/// Returns the goal between the first point at or after `time_ms`, and the point before it. Where
-/// one of them is missing, `first` or `last` takes its place.
+/// Returns a goal for `time_ms` that is bounded by the two `points` around that time. If no point
+/// is earlier, the lower bound is `first`. If all are earlier, the upper bound is `last`.
 fn between(points: impl Iterator<Item = Point>, time_ms: u64, first: Index, last: Index) -> Goal {
     let mut from = first;
     for point in points {

@@ -17,10 +17,10 @@ use crate::replayer::Reader;
 use crate::target::Target;
 use crate::time::shown;
 
-/// The bytes of a value that are shown on a terminal.
+/// The number of bytes after which a value is cut off when the output is a terminal.
 const SHOWN_VALUE_LEN_MAX: usize = 60;
 
-/// The part of the log that is listed.
+/// The range of the log whose changes are listed, as selected by `--since` and `--until`.
 struct Bounds {
     since: Goal,
     until: Goal,
@@ -72,7 +72,8 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the part of a cluster's log that `args` select, or why it has nothing of that time.
+/// Translates `--since` and `--until` into a range of one cluster's archived log. Fails with the
+/// reason if that range lies outside the archive, or if there is no complete base.
 fn bounds(catalog: &Catalog, args: &ChangesArgs) -> Result<Bounds, String> {
     let stretches = catalog.stretches();
     let (first, last) =
@@ -105,7 +106,8 @@ fn bounds(catalog: &Catalog, args: &ChangesArgs) -> Result<Bounds, String> {
     }
 }
 
-/// Prints the changes that lie both in `stretch` and within `bounds`.
+/// Replays the entries that are both in the restorable range `stretch` and within `bounds`, and
+/// prints their changes of keys.
 fn list(
     reader: &mut Reader<'_>,
     stretch: Stretch,
@@ -145,7 +147,8 @@ impl Printer {
         Printer { out, is_terminal: io::stdout().is_terminal(), keys, row_count: 0 }
     }
 
-    /// Prints the changes that the last entry has made.
+    /// Prints a row for each change of a selected key by the entry that `replay` has just applied.
+    /// `header` is that entry's header.
     fn print(&mut self, replay: &Replay, header: &EntryHeader) -> io::Result<()> {
         let Some(events) = replay.last_changes(&self.keys) else {
             return self.row(replay.position(), header, "too-many", b"", b"");

@@ -51,7 +51,8 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     }
 }
 
-/// Returns where to stop for the state at a moment, or why the archive lacks it.
+/// Returns where a replay must stop to restore the moment `at`. Fails with a message for the user
+/// if the archive cannot restore it.
 fn goal(catalog: &Catalog, at: Moment) -> Result<Goal, String> {
     let stretches = catalog.stretches();
     let Some(newest) = stretches.last() else {
@@ -125,7 +126,8 @@ fn extract(
     Ok(Extracted { summary, digest_count: replayer.digest_count })
 }
 
-/// Returns the last time at which the cluster is known to have been at `position`.
+/// Returns the last time at which the cluster is known to have been at `position`, or `None` if the
+/// name of no log object or base tells.
 fn last_time_at(catalog: &Catalog, position: Index) -> Option<u64> {
     let timeline = Timeline::of(catalog);
     let point = timeline.points().filter(|point| point.position == position).last();
@@ -133,7 +135,7 @@ fn last_time_at(catalog: &Catalog, position: Index) -> Option<u64> {
     point.map(|point| point.time_ms).or(base.map(|base| base.id.begun_ms))
 }
 
-/// The new backup, with the progress of writing it.
+/// The destination of the extracted backup: a writer that also shows its progress.
 struct Output {
     /// The file, or `None` for standard output.
     file: Option<NewFile>,

@@ -1,4 +1,5 @@
-//! `kvarchive status`: what a listing says about an archive, and a verdict for monitoring.
+//! `kvarchive status`: reports what an archive can restore, judging by the names and sizes of its
+//! objects. The exit code tells monitoring whether the archive is healthy.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -17,7 +18,7 @@ use crate::options::StatusArgs;
 use crate::target::Target;
 use crate::time::{self, shown, shown_age};
 
-/// The number of damaged objects that the text names.
+/// The most lines about damage that the text report shows for one cluster. `--json` lists all.
 const SHOWN_DAMAGE_MAX: usize = 10;
 
 /// The state of one cluster's archive. docs/reference/commands.md describes the fields.
@@ -35,14 +36,15 @@ pub(super) struct Report {
     objects: usize,
     bytes: u64,
     encrypted: bool,
-    /// The number of different sets of recipients. Declining the encryption counts as one.
+    /// The number of different sets of public keys (`--recipient`) for which objects are encrypted.
+    /// Unencrypted objects count as one set.
     keys: usize,
-    /// The time of the newest point that can be restored.
+    /// The time at which the restorable times end, or `None` if no time can be restored.
     #[serde(skip)]
     end_ms: Option<u64>,
 }
 
-/// A part of a cluster's life, from one moment to another.
+/// A range of the log in a report, with the position and, if known, the time of each end.
 #[derive(Serialize)]
 struct Range {
     from: Bound,
@@ -61,8 +63,9 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     conclude(&catalogs.iter().map(Report::of).collect::<Vec<_>>(), args)
 }
 
-/// Prints the reports, and returns the verdict. Damage counts in any cluster. Age and gaps count
-/// only in the last, because nothing is added to the archive of a cluster that was replaced.
+/// Prints one report per cluster, and fails if the archive is unhealthy. Damage, or having nothing
+/// to restore, is a failure in any cluster. Age and gaps count only in the last report, because
+/// nothing is added to the archive of a cluster that was replaced.
 pub(super) fn conclude(reports: &[Report], args: &StatusArgs) -> Result<(), Failure> {
     let text = match args.json {
         true => serde_json::json!({ "clusters": reports }).to_string() + "\n",
@@ -240,7 +243,8 @@ impl Bound {
     }
 }
 
-/// Describes the damage that a listing shows.
+/// Returns a message for each object that is truncated or misnamed, and for each finished base that
+/// lacks parts.
 fn damage(catalog: &Catalog) -> Vec<String> {
     let objects =
         catalog.damaged.iter().map(|it| format!("{} is cut, renamed or foreign", it.path));
@@ -251,7 +255,8 @@ fn damage(catalog: &Catalog) -> Vec<String> {
     objects.chain(bases).collect()
 }
 
-/// Returns since when the cluster has stayed at its last position, if it was seen there twice.
+/// Returns the time since which the cluster has stayed at its last archived position, or `None`
+/// unless it was seen there for longer than `CLOCK_TOLERANCE_MS`.
 fn idle_since(timeline: &Timeline) -> Option<u64> {
     let last = timeline.spans.last()?;
     let first = timeline.points().find(|point| point.position == last.last_position())?;

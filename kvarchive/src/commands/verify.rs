@@ -49,8 +49,9 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replays the archive of one cluster. It begins with the newest base, so that the replay from an
-/// earlier one can go past a base that is unusable.
+/// Loads each base of one cluster, replays the log up to the next base, and compares the digests.
+/// Bases are taken newest first, so that the replay from an earlier one can go past a base that has
+/// proved unusable.
 fn verify(reader: &mut Reader<'_>) -> Result<(), Failure> {
     let catalog = reader.catalog;
     let mut later: Option<Loaded> = None;
@@ -75,7 +76,8 @@ fn verify(reader: &mut Reader<'_>) -> Result<(), Failure> {
     }
 }
 
-/// Returns the report of a catalog from which the `unusable` objects are left out.
+/// Returns the status report for `catalog`, in which the `unusable` objects are listed as damage
+/// and do not count towards what can be restored.
 fn report(catalog: &Catalog, unusable: &[Unusable]) -> Report {
     let objects: BTreeSet<Object> = unusable.iter().map(|it| it.object).collect();
     let usable = catalog.objects().filter(|object| !objects.contains(object));

@@ -6,13 +6,14 @@ use raft::{ClusterId, Index};
 use crate::failure::{Exit, Failure};
 use crate::limits::{BASE_BUFFER_LEN_MAX, CONTENT_LEN};
 
-/// A base that is being read. Dropping it ends the connection, so the node frees what it has kept.
+/// A base that is being read from a node, one reply (*page*) at a time. Dropping it closes the
+/// connection, so that the node frees what it holds for the transfer.
 pub(super) struct BaseReader {
     driver: Driver,
     pub(super) position: Index,
-    /// The encoder of the file and the request for the next page, or `None` after the last page.
+    /// What is needed to read the rest of the base, or `None` once the node has sent all of it.
     rest: Option<Rest>,
-    /// The bytes that were read, and are in no part yet.
+    /// The encoded bytes of the base that `next_part` has not returned yet.
     buffer: Vec<u8>,
 }
 
@@ -22,7 +23,7 @@ struct Rest {
 }
 
 impl BaseReader {
-    /// Begins a base of the cluster's present state, which is dated `wall_ms`.
+    /// Starts to read a base of the cluster's current state. `wall_ms` is recorded as its time.
     pub(super) fn begin(
         mut driver: Driver,
         cluster_id: ClusterId,
@@ -36,7 +37,8 @@ impl BaseReader {
         Ok(reader)
     }
 
-    /// Returns the payload of the next part.
+    /// Returns the next `CONTENT_LEN` bytes of the base, or fewer at its end. They are the payload
+    /// of one object of the archive.
     pub(super) fn next_part(&mut self) -> Result<Vec<u8>, Failure> {
         while self.rest.is_some() && self.buffer.len() < CONTENT_LEN {
             self.read_page()?;
@@ -45,12 +47,13 @@ impl BaseReader {
         Ok(std::mem::replace(&mut self.buffer, later))
     }
 
-    /// Returns whether the last part has been taken.
+    /// Returns whether `next_part` has returned all of the base.
     pub(super) fn is_done(&self) -> bool {
         self.rest.is_none() && self.buffer.is_empty()
     }
 
-    /// Reads one page ahead if there is room, because a node ends a base that nobody reads.
+    /// Requests and buffers more of the base, unless the buffer is full. That keeps the transfer
+    /// open during a slow upload, because a node ends one that is idle.
     pub(super) fn keep_alive(&mut self) -> Result<(), Failure> {
         if self.buffer.len() < BASE_BUFFER_LEN_MAX { self.read_page() } else { Ok(()) }
     }

@@ -1,5 +1,5 @@
-//! Gathers pages of the log into objects, and judges whether their times can be trusted. It does no
-//! I/O, and reads no clock.
+//! Gathers the nodes' replies with log entries (*pages*) into the archive's log objects, and judges
+//! whether their times can be trusted. It does no I/O, and reads no clock.
 
 use raft::{EntryHeader, Index};
 use wire::LogPage;
@@ -8,8 +8,8 @@ use crate::limits::{CLOCK_TOLERANCE_MS, CONTENT_LEN};
 use crate::name::{KeyTag, LogName};
 use crate::object::{self, Content};
 
-/// Cluster time may run ahead of wall time by one part in this many, because the clocks of the
-/// machines drift.
+/// The allowance for clock drift, as a divisor: cluster time may run faster than wall time by one
+/// part in this many.
 const CLOCK_DRIFT_PARTS: u64 = 100;
 
 /// When a request was sent and answered, by the archiver's clock.
@@ -19,39 +19,44 @@ pub(super) struct RoundTrip {
     pub(super) received_ms: u64,
 }
 
-/// Why a page cannot be added.
+/// Why a node's reply with log entries cannot be added to the archive.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum BadPage {
     Malformed,
-    /// The cluster has another entry than before at the last position that was read.
+    /// The cluster's entry at the last position that was read is gone, or differs from the one that
+    /// was read.
     Diverged,
 }
 
-/// The entries that were read since the last object, and the place in the log.
+/// The builder of the next log object. It holds the entries read since the previous object, and
+/// knows where to continue reading.
 pub(super) struct Collector {
-    /// The position before the first of these entries.
+    /// The position before the first entry in `entries`.
     after: Index,
     last: Index,
     entries: Vec<u8>,
-    /// The digest of the state at `last`, if the last page has reached the node's position.
+    /// The digest of the cluster's state at `last`, or `None` if the node was already beyond `last`
+    /// when it replied.
     digest: Option<u64>,
     /// The latest time at which the cluster is known to have been at `last`.
     time_ms: Option<u64>,
-    /// Whether a clock was wrong for one of the entries.
+    /// Whether a clock was wrong for one of the collected entries, so that the object gets no time.
     is_doubtful: bool,
-    /// Whether a page has arrived since the last object.
+    /// Whether a reply, even one without entries, has been added since the last object was closed.
     has_news: bool,
-    /// The fingerprint of the entry at `last`, or 0 if that was not seen.
+    /// The checksum of the header of the entry at `last`, or 0 if that entry was not seen.
     fingerprint: u32,
-    /// Whether the next page must repeat the entry at `last`. That shows whether it is still the
-    /// same, or else gives it a fingerprint for the next time.
+    /// Whether the entry at `last` must be read again before any new ones. That shows whether the
+    /// cluster still has the same entry there, or supplies `fingerprint` if it is not known.
     must_confirm: bool,
-    /// The earlier entry with which the time of the next is compared.
+    /// The header of an earlier entry, against which `follows_in_time` checks the next entry's
+    /// time.
     reference: Option<EntryHeader>,
 }
 
 impl Collector {
-    /// Begins after `position`. `fingerprint` is that of the entry there, or 0 if it is not known.
+    /// Returns an empty collector for the entries after `position`. `fingerprint` is the checksum
+    /// of the header of the entry at `position`, or 0 if it is not known.
     pub(super) fn after(position: Index, fingerprint: u32) -> Collector {
         Collector {
             after: position,
@@ -72,26 +77,27 @@ impl Collector {
         self.last
     }
 
-    /// Returns the position after which the next page must begin.
+    /// Returns the position after which the next request to a node must ask for entries.
     pub(super) fn wanted_after(&self) -> Index {
         if self.must_confirm { self.last.prev() } else { self.last }
     }
 
-    /// Wants the entry at `last` again, because the nodes may have been restarted. Their disks may
-    /// have been put back to an earlier state, which neither the id nor the origin would show.
-    /// Returns whether that changes the next request.
+    /// Arranges for the entry at `last` to be read again and compared. Returns `false` if that was
+    /// already arranged. This detects nodes that were restarted from an earlier state of their
+    /// disks, which neither the cluster's id nor its origin would show.
     pub(super) fn ask_for_confirmation(&mut self) -> bool {
         !std::mem::replace(&mut self.must_confirm, true)
     }
 
-    /// Goes on without comparing the entry at `last`, which no node has any more. Returns whether
-    /// that changes the next request.
+    /// Cancels reading the entry at `last` again, for use when no node has it any more. Returns
+    /// `false` if no such read was pending.
     pub(super) fn skip_confirmation(&mut self) -> bool {
         std::mem::take(&mut self.must_confirm)
     }
 
-    /// Adds the page after [`Collector::wanted_after`]. Returns the present time, if the nodes and
-    /// the archiver agree on it.
+    /// Adds a node's reply with the entries after [`Collector::wanted_after`]. Returns the nodes'
+    /// wall-clock time, or `None` if their clocks disagree with each other or with the archiver's.
+    /// Fails if the entries are malformed, or do not continue those read before.
     pub(super) fn add(&mut self, page: &LogPage, trip: RoundTrip) -> Result<Option<u64>, BadPage> {
         let entries = object::entries(&page.entries).ok_or(BadPage::Malformed)?;
         let mut entries = entries.into_iter();
@@ -132,9 +138,10 @@ impl Collector {
         Ok(agreed_ms)
     }
 
-    /// Returns whether at least as much wall time as cluster time has passed before an entry.
-    /// Cluster time never runs ahead, so otherwise a clock was set back, or the leader has repeated
-    /// an old time because the members' clocks disagreed.
+    /// Returns whether the wall time of `entry` is plausible: since the entry `reference`, it must
+    /// have advanced at least as much as cluster time, less an allowance for drift and
+    /// `CLOCK_TOLERANCE_MS`. Otherwise a clock was set back, or the leader has repeated an old time
+    /// because the members' clocks disagreed. It also updates `reference`.
     fn follows_in_time(&mut self, entry: EntryHeader) -> bool {
         let reference = *self.reference.get_or_insert(entry);
         let passed_ms = entry.time_ms.saturating_sub(reference.time_ms);
@@ -152,14 +159,16 @@ impl Collector {
         !self.entries.is_empty()
     }
 
-    /// Returns whether the object should be closed because of its size. It is closed early if it
-    /// then has a digest.
+    /// Returns whether the collected entries are large enough to close the log object. Half the
+    /// usual size suffices if there is a digest to end the object with.
     pub(super) fn is_full(&self) -> bool {
         let len_max = if self.digest.is_some() { CONTENT_LEN / 2 } else { CONTENT_LEN };
         len_max <= self.entries.len()
     }
 
-    /// Closes the object and begins the next. Returns `None` if no page has arrived for it.
+    /// Returns the name and content of a log object with the collected entries, and begins the
+    /// next. `key` identifies the encryption keys, for the name. Returns `None` if no reply has
+    /// been added since the last object.
     pub(super) fn take(&mut self, key: KeyTag) -> Option<(LogName, Content)> {
         if !std::mem::take(&mut self.has_news) {
             return None;
@@ -194,7 +203,8 @@ mod tests {
         EntryHeader { term: Term(1), time_ms, wall_ms, payload_len: 0, kind: EntryKind::NoOp }
     }
 
-    /// Adds a page from a node at `position`, whose request has taken 10 ms and ended at `NOW_MS`.
+    /// Adds a reply with the entries `headers`, from a node that is at `position` and reports the
+    /// time `wall_ms`. The request took 10 ms and ended at `NOW_MS`.
     fn add(
         collector: &mut Collector,
         position: u64,
@@ -206,7 +216,8 @@ mod tests {
         collector.add(&page, RoundTrip { sent_ms: NOW_MS - 10, received_ms: NOW_MS })
     }
 
-    /// Returns a collector whose first page begins after `position`.
+    /// Returns a collector for the entries after `position` that does not first ask for the entry
+    /// at `position` again.
     fn unconfirmed(position: u64) -> Collector {
         let mut collector = Collector::after(Index(position), 0);
         collector.skip_confirmation();
@@ -219,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_has_a_digest_and_the_present_time_only_if_it_has_caught_up() {
+    fn a_log_object_gets_a_digest_and_the_current_time_only_if_the_archiver_has_caught_up() {
         let mut collector = unconfirmed(10);
         add(&mut collector, 12, Some(NOW_MS), &[header(1, 500)]).unwrap();
         let (name, content) = collector.take(KeyTag::UNENCRYPTED).unwrap();
@@ -251,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_have_no_time_while_that_of_the_entries_stands_still_or_just_after_it_went_back() {
+    fn a_log_object_gets_no_time_if_the_wall_time_of_its_entries_stands_still_or_jumps_back() {
         let mut collector = unconfirmed(0);
         for (time_ms, wall_ms, is_trusted) in [
             (0, 50_000, true),
@@ -268,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_object_of_an_idle_cluster_has_a_fingerprint() {
+    fn the_empty_first_log_object_of_an_idle_cluster_is_named_with_the_last_entrys_fingerprint() {
         let last = header(1, NOW_MS);
         let mut collector = Collector::after(Index(10), 0);
         assert_eq!(collector.wanted_after(), Index(9));
@@ -279,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_or_a_new_connection_the_last_entry_must_be_the_same_as_before() {
+    fn after_a_start_or_reconnection_a_changed_or_missing_last_entry_is_reported_as_divergence() {
         let last = header(1, NOW_MS);
         let mut collector = Collector::after(Index(10), fingerprint(&last));
         for _ in ["start", "new connection"] {

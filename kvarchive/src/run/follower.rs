@@ -20,24 +20,26 @@ use crate::name::{LogName, Name};
 use crate::object::{self, Sealed};
 use crate::{log, time};
 
-/// How long a stopping archiver goes on reading, to save the writes from just before the signal.
+/// How long an archiver goes on reading the log after SIGTERM or SIGINT at most, to save the writes
+/// from just before the signal.
 const LAST_READ_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct Follower<'a> {
     archiver: &'a Archiver,
     driver: Driver,
     queue: Sender<Sealed>,
-    /// The number of connections that the driver had made when the last page arrived.
+    /// The number of connections that `driver` had made at the last reply. A change reveals a
+    /// reconnection.
     greeting_count: u64,
     collector: Collector,
     interval: Duration,
-    /// When the last object was closed, or `None` if the next is due at once.
+    /// When the last log object was queued for upload, or `None` if the next is due at once.
     closed: Option<Instant>,
-    /// When a stopping archiver gives up reading.
+    /// When to give up reading the log after SIGTERM or SIGINT, or `None` before such a signal.
     deadline: Option<Instant>,
     /// Whether the nodes have dropped entries that were not read.
     has_gap: bool,
-    /// Since when every page has ended before the cluster's position.
+    /// Since when the archiver has lagged behind the cluster, or `None` if it has caught up.
     behind_since: Option<Instant>,
     lag_trouble: Trouble,
     cluster_trouble: Trouble,
@@ -46,7 +48,9 @@ pub(super) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    /// Prepares to continue after the archive's last object, or without one after `position`.
+    /// Returns a follower that reads the log after `end`, the archive's last log object, or after
+    /// `position` if the archive has none. It sends an object with the new entries to `queue` every
+    /// `interval`.
     pub(super) fn new(
         archiver: &'a Archiver,
         driver: Driver,
@@ -80,7 +84,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Follows the log until a signal, or until the cluster refuses. All that was read is queued.
+    /// Reads the log until SIGTERM or SIGINT, or until the cluster refuses the archiver or
+    /// contradicts the archive. In each case it queues all that it has read for upload.
     pub(super) fn run(mut self) -> Result<(), Failure> {
         let result = self.follow();
         self.close_object();
@@ -105,7 +110,8 @@ impl<'a> Follower<'a> {
             && *self.deadline.get_or_insert(Instant::now() + LAST_READ_TIME) < Instant::now()
     }
 
-    /// Reads the next page, and returns how long to wait before the one after it.
+    /// Requests the next log entries and collects them, unless the upload queue is full. Returns
+    /// how long to wait before the next call.
     fn read_page(&mut self) -> Result<Duration, Failure> {
         let queued_bytes = self.archiver.state.lock().queued_bytes;
         if QUEUE_BYTES_MAX <= queued_bytes {
@@ -159,8 +165,9 @@ impl<'a> Follower<'a> {
         })
     }
 
-    /// Asks for the entries after `after`. Objects are closed on time while the cluster is silent,
-    /// because it may never answer again.
+    /// Requests the log entries after `after`, or with `None` only the cluster's position, and
+    /// waits for the reply. Meanwhile it queues the collected entries when they are due, because
+    /// the cluster may never answer again.
     fn request(&mut self, after: Option<Index>) -> Result<LogPage, ClerkError> {
         let number = self.driver.submit(requests::log(after).into(), Timeout::Adaptive);
         loop {
@@ -190,7 +197,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Leaves out the entries up to `position`, and lets the keeper take a new base.
+    /// Resumes reading after `position`, because the nodes have dropped entries that were not read
+    /// yet. Records the gap, so that the keeper thread looks for a new base or takes one.
     fn continue_after_gap(&mut self, position: Index) {
         log(format_args!(
             "the nodes have dropped the entries after position {} before they were read. Unless \
@@ -253,8 +261,9 @@ impl<'a> Follower<'a> {
         self.queue.send(sealed).expect("the uploader runs as long as this thread");
     }
 
-    /// Returns the failure for a cluster that has lost entries of the archive, and records that in
-    /// the target. The nodes will compact their log, and a later start could then not notice it.
+    /// Returns the error for a cluster that has lost entries which the archive holds, and marks the
+    /// cluster's folder as rolled back. Without that mark, a later start could not notice the loss
+    /// once the nodes have compacted their logs.
     fn diverged(&self) -> Failure {
         let Archiver { cluster, target, .. } = self.archiver;
         log(format_args!(

@@ -1,5 +1,6 @@
-//! Takes bases, and prunes. It decides from a listing of the target, so the work of another
-//! archiver counts, and an object that somebody has deleted is noticed.
+//! The archiver's thread that takes bases and prunes old objects. It decides from a listing of the
+//! archive, so the work of another archiver counts, and an object that somebody has deleted is
+//! noticed.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -46,7 +47,7 @@ impl Keeper {
         }
     }
 
-    /// Reviews the archive now and then, until the process ends.
+    /// Periodically prunes the archive and takes a base if one is due, until the process ends.
     pub(super) fn run(mut self) {
         let mut trouble = Trouble::new("the archive has a current base");
         let mut retry_pause = RETRY_PAUSE;
@@ -74,7 +75,8 @@ impl Keeper {
         }
     }
 
-    /// Prunes, takes a base if one is due, and returns the newest base.
+    /// Lists the archive, prunes it, takes a base if one is due, and returns the newest usable
+    /// base. `before` is the archiver's state from before the listing.
     fn review(&mut self, before: &State) -> Result<BaseId, Failure> {
         let Archiver { cluster, target, encryption, keep, state, .. } =
             &*Arc::clone(&self.archiver);
@@ -139,7 +141,8 @@ impl Keeper {
         }
     }
 
-    /// Deletes what `--keep` no longer needs.
+    /// Deletes the objects that are not needed to restore any moment within the retention period
+    /// (`--keep`). Does nothing without that option, or before the clocks have agreed on a time.
     fn prune(&self, catalog: &Catalog) -> Result<(), Failure> {
         let Archiver { cluster, target, encryption, keep, state, .. } = &*self.archiver;
         let Some((keep, clock)) = keep.zip(state.lock().clock) else { return Ok(()) };
@@ -155,7 +158,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Takes a base. After a failure it deletes the parts, so that attempts do not fill the target.
+    /// Reads a base from the cluster and uploads it. After a failure it deletes the uploaded parts,
+    /// so that retries do not fill the storage, unless the last part may have been stored.
     fn take_base(&self) -> Result<BaseId, Failure> {
         let mut parts = Vec::new();
         let taken = self.upload_base(&mut parts);
@@ -172,7 +176,8 @@ impl Keeper {
         taken
     }
 
-    /// Reads a base from the cluster and uploads it. `parts` gets each object that may be stored.
+    /// Reads a base from the cluster and uploads it part by part. Each part is added to `parts`
+    /// before its upload, so that the caller can clean up after a failure.
     fn upload_base(&self, parts: &mut Vec<Object>) -> Result<BaseId, Failure> {
         let Archiver { cluster, encryption, addresses, .. } = &*self.archiver;
         let driver = new_driver(&addresses.lock(), &self.options)?;
@@ -190,7 +195,8 @@ impl Keeper {
         Ok(base)
     }
 
-    /// Uploads a part on another thread, and keeps the base alive on its node for that long.
+    /// Uploads one part of a base on another thread. Meanwhile it lets `reader` read ahead, so that
+    /// the node does not end the transfer as idle.
     fn upload_part(&self, part: Sealed, reader: &mut BaseReader) -> Result<(), Failure> {
         let Archiver { cluster, target, .. } = &*self.archiver;
         let (sender, receiver) = mpsc::channel();

@@ -25,7 +25,7 @@ use crate::limits::RETRY_PAUSE;
 const CONNECTIONS_MAX: usize = 16;
 /// The time after which a connection is closed.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
-/// The longest head of a request.
+/// The maximum size of an HTTP request's line and headers, in bytes.
 const REQUEST_LEN_MAX: usize = 16 << 10;
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

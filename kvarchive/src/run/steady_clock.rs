@@ -1,19 +1,21 @@
-//! The time by which an archiver prunes. It reads no clock itself.
+//! The clock by which an archiver judges the age of objects when it prunes. The caller passes in
+//! all times, so this module reads no system clock.
 
 use std::time::{Duration, Instant};
 
 use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::time::millis;
 
-/// A wall clock that does not jump forward.
+/// A wall clock that ignores sudden jumps forward, which would make pruning delete recent objects.
 ///
 /// It follows the time on which the nodes and the archiver agree, and runs on while there is none.
-/// But all their clocks may jump together, for example if they share a machine or a time server.
+/// Agreement alone is not enough, because all their clocks may jump together, for example if they
+/// share a machine or a time server.
 #[derive(Clone, Copy)]
 pub(super) struct SteadyClock {
-    /// The last time that was accepted.
+    /// The last wall-clock time that the clock was set to.
     wall_ms: u64,
-    /// When that was.
+    /// When the clock was set to `wall_ms`, by the monotonic clock.
     accepted: Instant,
 }
 
@@ -26,8 +28,9 @@ impl SteadyClock {
         self.wall_ms + millis(now - self.accepted)
     }
 
-    /// Sets the clock to `agreed_ms`. A jump forward is accepted only when it has lasted for
-    /// `keep`, because all that precedes it is then old enough by either time.
+    /// Sets the clock to `agreed_ms`, the time on which the nodes and the archiver agree. A jump
+    /// forward is ignored until the clock has not been set for the retention period `keep`. By
+    /// then, all objects from before the jump are old enough to prune by either time.
     pub(super) fn set(&mut self, agreed_ms: u64, now: Instant, keep: Duration) {
         let has_jumped = self.wall_ms(now) + CLOCK_TOLERANCE_MS < agreed_ms;
         if !has_jumped || keep <= now - self.accepted {

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 /// The time after which a failure that lasts is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
-/// One kind of failure, which may begin and end many times.
+/// A logger for one kind of recurring failure. It logs when the failure begins, a reminder every
+/// `REMINDER_INTERVAL`, and when it ends.
 pub(super) struct Trouble {
     /// The line that is logged when the failure ends.
     recovery: &'static str,

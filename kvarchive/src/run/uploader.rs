@@ -1,5 +1,5 @@
-//! Writes the log objects to the target. Each is repeated until it is stored, so that the archive
-//! gets no hole from here.
+//! The archiver's thread that uploads log objects. It retries each until it is stored, so that a
+//! failed upload leaves no hole in the archive.
 
 use std::sync::mpsc::Receiver;
 

@@ -1,4 +1,4 @@
-//! Who can read the log, and who can read the archive.
+//! Tests who may read the cluster's log to archive it, and who can decrypt the archive.
 
 use std::path::PathBuf;
 
@@ -45,8 +45,8 @@ fn over_tls_only_an_admin_of_all_keys_can_archive() {
     assert_eq!(archive.extract("").unwrap().facts[&Item::Key("secret".to_owned())], "42");
 }
 
-/// The archiver's clock starts 340 days ahead, and a day passes in each second. It needs no
-/// cluster, because it warns while it waits for one, too.
+/// Runs an archiver whose clock starts 340 days ahead and advances by a day each second. No cluster
+/// is needed, because the archiver also warns while it waits for one.
 #[test]
 fn a_running_archiver_warns_every_day_that_its_certificate_expires() {
     if host::lacks("faketime", "a_running_archiver_warns_every_day_that_its_certificate_expires") {
@@ -62,7 +62,7 @@ fn a_running_archiver_warns_every_day_that_its_certificate_expires() {
 }
 
 #[test]
-fn an_archiver_does_not_start_without_a_choice_of_encryption_and_never_prints_a_private_key() {
+fn run_demands_an_encryption_option_and_refuses_a_private_key_as_recipient_without_printing_it() {
     let archive = Archive::encrypted();
     Archiver::spawn(archive.command("run", "")).expect_exit(2, "--unencrypted");
     let file = std::fs::read_to_string(archive.path("archive.key")).unwrap();
@@ -109,7 +109,7 @@ fn an_encrypted_archive_opens_only_with_its_key_and_a_new_key_gets_a_new_base() 
 }
 
 #[test]
-fn no_command_replaces_the_private_key() {
+fn extract_and_keygen_refuse_to_overwrite_the_private_key_file() {
     let archive = Archive::encrypted();
     let key = std::fs::read(archive.path("archive.key")).unwrap();
     let extracted = archive.read("extract", "./archive.key --force");

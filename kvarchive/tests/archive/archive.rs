@@ -1,4 +1,4 @@
-//! A target with its key, the commands that read it, and the processes of its archivers.
+//! Test helpers that create an archive, run `kvarchive` commands on it, and control its archivers.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -20,19 +20,21 @@ use crate::facts::{Backup, text};
 
 pub(crate) const PAGE: &str = include_str!("../../../docs/operate/backup.md");
 
-/// A target, and the directory in which its commands run. Arguments are separated by spaces.
+/// An archive under test, with a temporary working directory for its commands and key files. Its
+/// methods take a command's arguments as one string, separated by spaces.
 pub(crate) struct Archive {
     dir: TempDir,
     pub(crate) target: String,
     pub(crate) variables: Vec<(&'static str, String)>,
-    /// The public key of `archive.key`, or `None` if the archive is not encrypted.
+    /// The public key to which archivers encrypt, or `None` for no encryption. If it is set,
+    /// [`Archive::read`] decrypts with the file `archive.key`.
     pub(crate) recipient: Option<String>,
-    /// The words before `kvarchive` in each command, such as `strace` with its options.
+    /// The command that wraps each run of `kvarchive`, such as `strace` with its options.
     pub(crate) wrapper: Vec<String>,
 }
 
 impl Archive {
-    /// Prepares an archive in a directory.
+    /// Prepares an empty, unencrypted archive in a temporary directory.
     pub(crate) fn unencrypted() -> Archive {
         let dir = unique::directory();
         let target = dir.path().join("target").display().to_string();
@@ -40,14 +42,16 @@ impl Archive {
         Archive { dir, target, variables: Vec::new(), recipient: None, wrapper: Vec::new() }
     }
 
-    /// Prepares an archive in a directory, with a new key.
+    /// Prepares an empty archive in a temporary directory, with a new encryption key in the file
+    /// `archive.key`.
     pub(crate) fn encrypted() -> Archive {
         let mut archive = Archive::unencrypted();
         archive.recipient = Some(archive.keygen("archive.key"));
         archive
     }
 
-    /// Prepares an archive in a bucket, with a new key.
+    /// Prepares an empty archive in an S3 bucket, with a new encryption key in the file
+    /// `archive.key`.
     pub(crate) fn in_bucket(bucket: &Bucket) -> Archive {
         let target = "s3://backups/prod".to_owned();
         Archive { target, variables: bucket.variables(), ..Archive::encrypted() }
@@ -64,7 +68,8 @@ impl Archive {
         self.dir.path().join(file)
     }
 
-    /// Returns a command that runs in the archive's directory, with its variables.
+    /// Returns a command that runs `program` in the working directory, with `self.variables` set
+    /// and without this process's `AWS_` variables.
     pub(crate) fn program(&self, program: impl AsRef<Path>) -> Command {
         let mut command = programs::command(program.as_ref());
         for (name, _) in std::env::vars_os() {
@@ -76,7 +81,8 @@ impl Archive {
         command
     }
 
-    /// Returns the command `kvarchive VERB TARGET ARGS`, without any key.
+    /// Returns the command `kvarchive VERB TARGET ARGS`, where `TARGET` is the archive's directory
+    /// or bucket. It adds no option for an encryption key.
     pub(crate) fn command(&self, verb: &str, args: &str) -> Command {
         let mut words = self.wrapper.iter().map(PathBuf::from).chain([kvarchive()]);
         let mut command = self.program(words.next().unwrap());
@@ -88,13 +94,15 @@ impl Archive {
         CommandOutput::run(self.command(verb, args), b"")
     }
 
-    /// Runs a command that opens objects, with the private key if there is one.
+    /// Runs a subcommand that reads the archive's content, such as `extract` or `verify`. Adds
+    /// `--key-file archive.key` if `recipient` is set.
     pub(crate) fn read(&self, verb: &str, args: &str) -> CommandOutput {
         let key = if self.recipient.is_some() { "--key-file archive.key" } else { "" };
         self.without_key(verb, &format!("{args} {key}"))
     }
 
-    /// Runs a shell script that finds our programs, and the target in `$target`.
+    /// Runs a bash script with kvraft's programs in `PATH`, and the archive's directory or bucket
+    /// URL in `$target`.
     pub(crate) fn shell(&self, script: &str) -> CommandOutput {
         let mut command = self.program("bash");
         let path = format!("{}:/usr/bin:/bin", kvarchive().parent().unwrap().display());
@@ -110,7 +118,8 @@ impl Archive {
         command.env("LD_PRELOAD", text(&library).trim()).env("FAKETIME", setting);
     }
 
-    /// Extracts a backup, or returns the output of the failure. That must leave no file behind.
+    /// Runs `kvarchive extract` and returns the backup. If the command fails, checks that it has
+    /// left no file behind, and returns its output as the error.
     pub(crate) fn extract(&self, args: &str) -> Result<Backup, CommandOutput> {
         let dir = TempDir::new_in(&self.dir).unwrap();
         let file = dir.path().join("backup");
@@ -128,7 +137,8 @@ impl Archive {
         self.extract(args).expect_err("it is refused").expect_code(code).expect_output(words);
     }
 
-    /// Waits until `condition` holds for the newest cluster in `status --json`, and returns that.
+    /// Waits until `condition` holds for the newest cluster in `kvarchive status --json`, and
+    /// returns that cluster's status. `what` describes the condition if the wait times out.
     pub(crate) fn wait_for_status(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
         wait_for(what, WAIT_MAX, || {
             let ran = self.without_key("status", "--json");
@@ -138,7 +148,8 @@ impl Archive {
         })
     }
 
-    /// Waits until the present moment can be restored, and returns the cluster's status.
+    /// Waits until the archive can restore the time of this call, and returns the archive's status
+    /// for the newest cluster.
     pub(crate) fn wait_until_current(&self) -> Value {
         let now_ms = now_ms();
         self.wait_for_status("the archive reaches the present", |status| {
@@ -147,7 +158,8 @@ impl Archive {
         })
     }
 
-    /// Waits until the log in the archive leads to `position`, and returns the cluster's status.
+    /// Waits until the archive can restore `position` or a later one, and returns the archive's
+    /// status for the newest cluster.
     pub(crate) fn wait_for_position(&self, position: u64) -> Value {
         self.wait_for_status(&format!("the archive reaches {position}"), |status| {
             let newest = status["restorable"].as_array().and_then(|ranges| ranges.last());
@@ -155,7 +167,8 @@ impl Archive {
         })
     }
 
-    /// Returns the files of all clusters' bases or logs, sorted by name. `kind` is the folder.
+    /// Returns the sorted paths of all clusters' files in the folder `kind`, which is `base` or
+    /// `log`. Works only for an archive in a directory.
     pub(crate) fn objects(&self, kind: &str) -> Vec<PathBuf> {
         let paths = |dir: PathBuf| {
             std::fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path())
@@ -171,7 +184,8 @@ impl Archive {
         [self.objects("base"), self.objects("log")].concat()
     }
 
-    /// Starts an archiver, waits until it has saved the present moment, and stops it again.
+    /// Runs an archiver until the archive can restore the present moment, and stops it. Returns the
+    /// archive's status for the newest cluster.
     pub(crate) fn catch_up(&self, cluster: &Cluster, args: &str) -> Value {
         let archiver = self.start(cluster, args);
         let status = self.wait_until_current();
@@ -179,7 +193,8 @@ impl Archive {
         status
     }
 
-    /// Returns the command of an archiver of `cluster`.
+    /// Returns the `kvarchive run` command that archives `cluster`, encrypted if `recipient` is
+    /// set.
     pub(crate) fn run_command(&self, cluster: &Cluster, args: &str) -> Command {
         let mut command = self.command("run", args);
         command.args(["--endpoints", &cluster.endpoints()]);
@@ -190,7 +205,7 @@ impl Archive {
         command
     }
 
-    /// Starts an archiver with a short interval.
+    /// Starts an archiver of `cluster` that uploads new log entries every 100 ms.
     pub(crate) fn start(&self, cluster: &Cluster, args: &str) -> Archiver {
         Archiver::spawn(self.run_command(cluster, &format!("--interval 100ms {args}")))
     }
@@ -237,7 +252,8 @@ impl Archiver {
         assert!(self.log().contains(words), "no {words:?}");
     }
 
-    /// Stops an archiver that has begun to save, with SIGTERM.
+    /// Stops the archiver with SIGTERM, and checks that it exits cleanly. It must already have
+    /// begun to archive.
     #[track_caller]
     pub(crate) fn stop(self) {
         self.signal(Signal::SIGTERM);
@@ -261,7 +277,7 @@ impl Drop for Archiver {
     }
 }
 
-/// Returns the path of the program under test. Cargo has built it beside the others.
+/// Returns the path of the `kvarchive` program, which Cargo builds beside `kvnode`.
 pub(crate) fn kvarchive() -> PathBuf {
     programs::kvnode().with_file_name("kvarchive")
 }
@@ -300,8 +316,9 @@ pub(crate) fn file_name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
-/// Returns a position in the name of an object. Field 0 is that of a base, or the one after which a
-/// log object begins. Field 1 is the last of a log object.
+/// Parses the log position in the dash-separated `field` of an archive file's name. For a base,
+/// field 0 is its position. A log object holds the entries after field 0, up to and including field
+/// 1.
 pub(crate) fn position_in_name(path: &Path, field: usize) -> u64 {
     file_name(path).split('-').nth(field).unwrap().parse().unwrap()
 }
@@ -310,7 +327,8 @@ pub(crate) fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap()
 }
 
-/// Returns the time of one end of a range in `status --json`, if it has one.
+/// Returns the time of `bound` in Unix milliseconds, or `None` if it has none. `bound` is the
+/// `from` or `to` of a range in `kvarchive status --json`.
 pub(crate) fn time_ms(bound: &Value) -> Option<u64> {
     bound["time"].as_str().map(parse_time)
 }
@@ -319,7 +337,7 @@ pub(crate) fn parse_time(text: &str) -> u64 {
     text.parse::<jiff::Timestamp>().unwrap().as_millisecond().try_into().unwrap()
 }
 
-/// Formats a time for `--at`.
+/// Formats Unix milliseconds as a UTC timestamp for `--at`.
 pub(crate) fn shown(time_ms: u64) -> String {
     format!("{:.3}", jiff::Timestamp::from_millisecond(time_ms.cast_signed()).unwrap())
 }

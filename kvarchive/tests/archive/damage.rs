@@ -1,4 +1,5 @@
-//! Objects that are missing, cut, altered, swapped or foreign give the right state or an error.
+//! Tests archives in which an object (a stored file) is missing, truncated, altered, swapped or
+//! from another cluster. `extract` must give either the right state or an error.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -14,8 +15,9 @@ use crate::archive::{Archive, file_name, now_ms, position_in_name, shown};
 use crate::facts::text;
 use crate::writer::Writer;
 
-/// Saves a new cluster: one base, three writes in objects of their own, and an empty object at the
-/// end. Returns the writer, and a time after the second write.
+/// Starts a cluster and fills `archive` from it: one base, three writes in separate log objects,
+/// and an empty log object at the end. Returns the writer, and a time in Unix milliseconds between
+/// the second and third writes.
 fn fill(archive: &Archive) -> (Writer, u64) {
     let cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
@@ -35,14 +37,15 @@ enum Damage {
     Missing,
     Cut,
     Altered,
-    /// The object has changed places with the next one.
+    /// The object and the next one in the archive have exchanged their contents.
     Swapped,
-    /// The object has the content of the next one. A listing does not show it, as if both had the
-    /// same length.
+    /// The object has the content of the next one in the archive. The checksum in its name matches
+    /// the new length, so a listing of the archive does not reveal the damage.
     Disguised,
     /// The object is replaced by one of another cluster.
     Foreign,
-    /// The same, but a listing does not show it.
+    /// The object is replaced by one of another cluster. The checksum in its name matches the new
+    /// length, so a listing of the archive does not reveal the damage.
     DisguisedForeign,
 }
 
@@ -68,7 +71,8 @@ impl Damage {
     }
 }
 
-/// Replaces the content of an object, and gives its name the check that fits the new length.
+/// Replaces the content of an archive file with `bytes`, and renames the file so that the checksum
+/// in its name matches the new length.
 fn disguise(object: &Path, bytes: &[u8]) {
     let target = object.ancestors().nth(3).unwrap();
     let path = object.strip_prefix(target).unwrap().to_str().unwrap();
@@ -79,7 +83,9 @@ fn disguise(object: &Path, bytes: &[u8]) {
     fs::write(target.join(format!("{stem}-{check:08x}.{extension}")), bytes).unwrap();
 }
 
-/// Damages each object in turn in each way, and extracts a position, a time and the latest state.
+/// Fills `archive`, and applies each kind of [`Damage`] to each of its objects in turn. Checks that
+/// `extract` gives the right state or an error, and that `verify` fails unless the damage is only
+/// the loss of an object that no restore needs.
 fn damage_each_object(archive: &Archive) {
     let (writer, time_ms) = fill(archive);
     let mut other = Archive::unencrypted();
@@ -141,26 +147,27 @@ fn holds(object: &Path, position: u64) -> bool {
 }
 
 #[test]
-fn any_damage_of_an_unencrypted_object_gives_the_right_state_or_an_error_and_fails_verify() {
+fn any_damage_of_an_unencrypted_object_fails_verify_and_never_extracts_a_wrong_state() {
     damage_each_object(&Archive::unencrypted());
 }
 
 #[test]
 #[ignore = "full tier"]
-fn any_damage_of_an_encrypted_object_gives_the_right_state_or_an_error_and_fails_verify() {
+fn any_damage_of_an_encrypted_object_fails_verify_and_never_extracts_a_wrong_state() {
     damage_each_object(&Archive::encrypted());
 }
 
-/// An unencrypted log object that was taken apart.
+/// An unencrypted log object, decompressed and split so that a test can alter it.
 struct Unpacked {
     path: PathBuf,
-    /// The first line, which ends with the digest.
+    /// The object's header line, which ends with the digest of the state after its entries.
     line: String,
     entries: Vec<u8>,
 }
 
 impl Unpacked {
-    /// Opens the object with the writer's second write, and changes the value in it.
+    /// Unpacks the log object that holds the writer's second write, and alters that write's value
+    /// in memory.
     fn with_other_value(archive: &Archive, writer: &Writer) -> Unpacked {
         let path = archive.objects("log").into_iter().find(|it| holds(it, writer.positions[1]));
         let path = path.unwrap();
@@ -176,8 +183,8 @@ impl Unpacked {
         self.line = format!("{} -\n", self.line.rsplit_once(' ').unwrap().0);
     }
 
-    /// Replaces the object by one with valid checksums. It is not compressed, so it has another
-    /// length and name than before.
+    /// Writes the altered object, with valid checksums, in place of the original. It is stored
+    /// without compression, so its length and hence its file name differ from the original's.
     fn store(&self) {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::none());
         gzip.write_all(&[self.line.as_bytes(), &self.entries].concat()).unwrap();
@@ -197,7 +204,7 @@ fn a_replay_that_ends_in_another_state_than_the_cluster_had_is_refused() {
 }
 
 #[test]
-fn an_object_without_a_digest_is_checked_by_the_next_one_or_else_named_as_unchecked() {
+fn an_object_without_a_digest_is_checked_by_a_later_digest_or_else_extract_warns() {
     let archive = Archive::unencrypted();
     let (writer, _) = fill(&archive);
     let mut altered = Unpacked::with_other_value(&archive, &writer);

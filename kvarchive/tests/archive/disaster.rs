@@ -18,15 +18,17 @@ use crate::archive::{Archive, Archiver, PAGE, shown, time_ms};
 use crate::bucket::Bucket;
 use crate::facts::{self, Backup};
 
-/// The environment variable with which `cargo xtask soak archive` sets the length of the faults.
+/// The environment variable that says for how many seconds faults are injected.
+/// `cargo xtask soak archive` sets it.
 const SECONDS: &str = "KVRAFT_ARCHIVE_SECONDS";
 
-/// The number of random moments that are compared. Half are times, and half are positions.
+/// How many random moments are extracted and compared with the clients' recordings. Half are times,
+/// and half are positions.
 const MOMENTS: usize = 20;
 
 #[test]
 #[ignore = "full tier"]
-fn after_faults_and_the_loss_of_all_machines_any_moment_is_as_the_clients_saw_it() {
+fn after_faults_and_the_loss_of_all_machines_extracted_backups_match_what_the_clients_saw() {
     if host::lacks("s3", "after_faults_and_the_loss_of_all_machines") {
         return;
     }
@@ -85,7 +87,8 @@ enum Fault {
     StallBucket,
 }
 
-/// Three nodes with their default settings, and two archivers that share a bucket.
+/// The deployment under test: three nodes with default settings, and two archivers that share a
+/// bucket.
 struct Site {
     cluster: Cluster,
     archivers: Vec<Archiver>,
@@ -121,7 +124,8 @@ impl Site {
         self.cluster.wait_healthy();
     }
 
-    /// Injects two faults at a time, and each kind at least once. Replaces a member half way.
+    /// Injects faults in random pairs for at least `self.length`, each kind at least once. Halfway
+    /// through, it also replaces a member.
     fn inject_faults(&mut self, random: &mut fastrand::Rng) {
         let began = Instant::now();
         let mut faults = [
@@ -179,7 +183,8 @@ impl Site {
         }
     }
 
-    /// Deletes a node, and lets a new one join at its addresses.
+    /// Replaces the member with index `number`: kills it, deletes its data, and lets a new node
+    /// join at the same addresses.
     fn replace_member(&mut self, number: usize) {
         self.cluster.kill(number);
         let node = &self.cluster.nodes[number];
@@ -201,8 +206,9 @@ impl Site {
     }
 }
 
-/// Extracts random moments between the beginning and the end of the archive, and compares them with
-/// the recordings. A moment may be refused only if `status` has announced that.
+/// Extracts backups of random moments in the archive, and compares them with the recordings.
+/// `extract` may refuse a moment only if `status` lists it in a gap or, for a time, in a range that
+/// can be restored only by position.
 fn compare_random_moments(
     archive: &Archive,
     status: &Value,
@@ -248,8 +254,8 @@ fn compare_random_moments(
     ));
 }
 
-/// Extracts the latest state and makes a new cluster of it, with the commands of the page. Checks
-/// the keys of that cluster, and returns the backup.
+/// Extracts the latest state and restores a new cluster from it, with the commands in
+/// `docs/operate/backup.md`. Checks that cluster's keys, and returns the backup.
 fn restore_as_on_the_page(site: &Site) -> Backup {
     site.archive.shell(&blocks_under(PAGE, "Lose every machine").concat()).expect_code(0);
     let latest = Backup::read(&std::fs::read(site.archive.path("latest.backup")).unwrap());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clerk::{Clerk, LeaseId, RangeRead};
 use wire::snapshot::Record;
 
-/// Something that a backup can hold.
+/// Identifies a key, lease or user in a backup.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Item {
     Key(String),
@@ -13,8 +13,8 @@ pub(crate) enum Item {
     User(String),
 }
 
-/// The items of a state, each with a description: the value and lease of a key, the TTL of a lease,
-/// or the prefixes on which a user has a role.
+/// The keys, leases and users of a state, each with its content as text: the value and lease of a
+/// key, the TTL of a lease, or the prefixes on which a user has a role.
 pub(crate) type Facts = BTreeMap<Item, String>;
 
 /// The content of a backup.
@@ -25,7 +25,7 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    /// Reads a backup record by record, without the node's state machine.
+    /// Parses the bytes of a backup file record by record, without using the node's state machine.
     pub(crate) fn read(bytes: &[u8]) -> Backup {
         let mut facts = Facts::new();
         let note = |record: Record<'_>| {
@@ -54,13 +54,13 @@ impl Backup {
     }
 }
 
-/// Returns the keys that a running cluster has.
+/// Reads all keys of a running cluster, with their values and leases.
 pub(crate) fn keys_of(clerk: &Clerk) -> Facts {
     let records = clerk.range(RangeRead::prefix("")).unwrap().records;
     records.iter().map(|it| (Item::Key(text(&it.key)), value(&it.value, it.lease))).collect()
 }
 
-/// Returns the description of a key.
+/// Formats a key's value and lease as the text that [`Facts`] holds for the key.
 pub(crate) fn value(value: impl AsRef<[u8]>, lease: Option<LeaseId>) -> String {
     let value = text(value.as_ref());
     match lease {

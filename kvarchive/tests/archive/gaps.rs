@@ -7,8 +7,8 @@ use tests::{Cluster, wait_until};
 use crate::archive::{Archive, Archiver, Metrics, now_ms, position_in_name, shown, time_ms};
 use crate::writer::Writer;
 
-/// Writes until the only node has dropped the entry at `position`. Calls `after_write` with the
-/// position of each write.
+/// Writes filler values until log compaction on the cluster's only node has deleted the entry at
+/// `position`. Calls `after_write` with the position of each write.
 pub(crate) fn write_until_dropped(
     cluster: &Cluster,
     writer: &Writer,
@@ -21,7 +21,7 @@ pub(crate) fn write_until_dropped(
 }
 
 #[test]
-fn an_archiver_that_has_missed_entries_takes_a_new_base_and_the_gap_is_reported_and_refused() {
+fn missed_log_entries_cause_a_new_base_and_a_reported_gap_whose_moments_extract_refuses() {
     let cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
     let archive = Archive::unencrypted();
@@ -56,7 +56,7 @@ fn an_archiver_that_has_missed_entries_takes_a_new_base_and_the_gap_is_reported_
 }
 
 #[test]
-fn a_second_archiver_prevents_the_gap() {
+fn a_second_archiver_prevents_a_gap_while_the_first_is_paused() {
     let cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
     let archive = Archive::unencrypted();
@@ -105,7 +105,7 @@ fn an_archiver_resumes_after_sigkill_without_a_new_base_and_saves_all_on_sigterm
 }
 
 #[test]
-fn an_archiver_takes_bases_although_the_node_of_its_endpoints_is_gone() {
+fn an_archiver_keeps_taking_bases_after_the_only_node_in_its_endpoints_is_killed() {
     let mut cluster = Cluster::start(3);
     let mut writer = Writer::new(&cluster);
     let archive = Archive::unencrypted();
@@ -122,7 +122,7 @@ fn an_archiver_takes_bases_although_the_node_of_its_endpoints_is_gone() {
 }
 
 #[test]
-fn an_archiver_takes_a_new_base_soon_after_the_target_has_lost_its_content() {
+fn a_running_archiver_takes_a_new_base_when_its_bases_are_deleted_from_the_archive() {
     let cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
     let archive = Archive::unencrypted();

@@ -1,4 +1,4 @@
-//! Finding a moment, and extracting it.
+//! Tests finding a past time or position in an archive, and extracting a backup of it.
 
 use serde_json::Value;
 use tests::machine::blocks_under;
@@ -10,7 +10,7 @@ use crate::facts::{Backup, text};
 use crate::writer::Writer;
 
 #[test]
-fn a_time_includes_exactly_the_writes_up_to_it_and_a_moment_outside_the_archive_is_refused() {
+fn extract_at_a_time_includes_exactly_the_writes_up_to_it_and_refuses_moments_not_archived() {
     let cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
     let archive = Archive::unencrypted();
@@ -39,7 +39,7 @@ fn a_time_includes_exactly_the_writes_up_to_it_and_a_moment_outside_the_archive_
 }
 
 #[test]
-fn a_time_without_a_zone_is_local_and_is_repeated_in_utc() {
+fn a_time_option_without_a_zone_is_read_as_local_time_and_echoed_in_utc() {
     let mut archive = Archive::unencrypted();
     archive.variables.push(("TZ", "CET-1".to_owned()));
     archive.expect_refusal("--at 2026-01-31T14:30:00", 1, &["--at is 2026-01-31T13:30:00.000Z"]);
@@ -48,7 +48,7 @@ fn a_time_without_a_zone_is_local_and_is_repeated_in_utc() {
 }
 
 #[test]
-fn the_commands_of_the_page_find_a_mistake_and_bring_the_key_back() {
+fn the_documented_commands_find_a_mistaken_write_and_restore_only_its_key() {
     let cluster = Cluster::start(1);
     let mut archive = Archive::encrypted();
     archive.variables.push(("KVCLI_ENDPOINTS", cluster.endpoints()));
@@ -105,7 +105,7 @@ fn a_slow_extract_shows_its_progress_only_on_a_terminal() {
 }
 
 #[test]
-fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_objects_need_a_position() {
+fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_log_restores_by_position_not_by_time() {
     if host::lacks("faketime", "an_archiver_whose_clock_is_wrong") {
         return;
     }
@@ -138,7 +138,7 @@ fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_objects_need_a_positi
 
 #[test]
 #[ignore = "full tier"]
-fn a_replay_stops_where_the_cluster_rises_to_a_level_that_it_does_not_know() {
+fn extract_and_verify_refuse_the_log_after_the_cluster_rises_to_a_level_unknown_to_kvarchive() {
     let mut cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
     let archive = Archive::unencrypted();

@@ -1,4 +1,5 @@
-//! Clusters that are restored, founded again or rolled back, and the archive of their predecessor.
+//! Tests what happens to an archive when its cluster is restored from a backup, created anew, or
+//! rolled back to older disks.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,8 +15,9 @@ fn contents(objects: &[PathBuf]) -> Vec<Vec<u8>> {
     objects.iter().map(|object| fs::read(object).unwrap()).collect()
 }
 
-/// Replaces a cluster at the same address while its archiver runs. `replace` makes the new data
-/// directory.
+/// Replaces a cluster by a new one at the same address while its archiver runs. Checks that the
+/// archiver exits, and that the next one uses a new folder and leaves the old cluster's files
+/// intact. `replace` creates the new cluster's data directory.
 fn check_successor(replace: impl Fn(&Cluster, &Archive)) {
     let mut cluster = Cluster::start(1);
     let mut writer = Writer::new(&cluster);
@@ -58,7 +60,7 @@ fn check_successor(replace: impl Fn(&Cluster, &Archive)) {
 }
 
 #[test]
-fn a_restored_cluster_gets_its_own_folder_and_leaves_that_of_its_predecessor_alone() {
+fn a_restored_cluster_is_archived_in_a_new_folder_and_the_old_folder_stays_intact() {
     check_successor(|cluster, archive| {
         let node = &cluster.nodes[0];
         archive.read("extract", "latest.backup").expect_code(0);
@@ -72,12 +74,12 @@ fn a_restored_cluster_gets_its_own_folder_and_leaves_that_of_its_predecessor_alo
 }
 
 #[test]
-fn a_cluster_that_is_founded_again_gets_its_own_folder_and_leaves_that_of_its_predecessor_alone() {
+fn a_cluster_that_is_founded_again_is_archived_in_a_new_folder_and_the_old_folder_stays_intact() {
     check_successor(|cluster, _| _ = cluster.init(0).expect_code(0));
 }
 
-/// The archiver sees nothing of the outage, and the cluster has passed its position again when it
-/// next asks. So only the entry at that position shows what has happened.
+/// The archiver is paused during the rollback, and resumes only when the log has grown past the
+/// last archived position again. So only the different entry at that position reveals the rollback.
 #[test]
 fn an_archiver_refuses_a_cluster_whose_disks_were_rolled_back() {
     let mut cluster = Cluster::start(1);

@@ -1,4 +1,5 @@
-//! Targets that refuse, stall or are full, and pruning that is killed.
+//! Tests an archive's bucket or directory when it refuses access, stalls or is full, and an
+//! archiver that is killed while it prunes.
 
 use std::num::NonZeroI32;
 use std::path::Path;
@@ -101,8 +102,8 @@ fn a_stalled_bucket_holds_up_no_write_and_the_memory_of_the_archiver_stays_bound
 }
 
 #[test]
-fn a_full_target_holds_up_no_write_and_gets_all_entries_once_it_has_room() {
-    if host::lacks("mount", "a_full_target_holds_up_no_write") {
+fn a_full_archive_disk_holds_up_no_write_and_gets_all_entries_once_space_is_freed() {
+    if host::lacks("mount", "a_full_archive_disk_holds_up_no_write") {
         return;
     }
     let cluster = Cluster::start(1);
@@ -130,7 +131,7 @@ fn a_full_target_holds_up_no_write_and_gets_all_entries_once_it_has_room() {
 
 #[test]
 #[ignore = "full tier"]
-fn pruning_needs_no_private_key_and_keeps_every_kept_time_wherever_it_is_killed() {
+fn pruning_needs_no_private_key_and_leaves_the_retention_period_restorable_when_killed_midway() {
     if host::lacks("ptrace", "pruning_needs_no_private_key") {
         return;
     }
@@ -175,7 +176,8 @@ fn pruning_needs_no_private_key_and_keeps_every_kept_time_wherever_it_is_killed(
     writer.expect_all(&archive.extract("").unwrap());
 }
 
-/// Kills an archiver, and then its strace, which would keep the dead process until its delay ends.
+/// Kills an archiver and the `strace` that traces it. Otherwise `strace` would hold on to the dead
+/// process until the injected delay ends.
 fn kill_with_its_tracer(archiver: Archiver) {
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", archiver.process.id())).unwrap();

@@ -1,4 +1,5 @@
-//! A client that writes new keys, and so knows which keys each position has.
+//! A test client that puts a new key with each write, and so knows which keys a backup of any
+//! position must have.
 
 use clerk::Clerk;
 use tests::Cluster;
@@ -16,7 +17,7 @@ impl Writer {
         Writer { clerk: cluster.clerk(), positions: Vec::new() }
     }
 
-    /// Writes the next key, and returns its position.
+    /// Puts the next key (`key0`, `key1` and so on), and returns the position of the write.
     pub(crate) fn write(&mut self) -> u64 {
         let number = self.positions.len();
         let stored = self.clerk.put(format!("key{number}"), format!("value {number}.")).unwrap();
@@ -24,7 +25,8 @@ impl Writer {
         stored.position.0
     }
 
-    /// Checks that a backup has exactly the first `count` writes, besides any key `filler`.
+    /// Checks that a backup has exactly the keys of the first `count` writes, and that its position
+    /// agrees. Ignores the key `filler`, which [`Writer::fill`] writes.
     #[track_caller]
     pub(crate) fn expect_first(&self, count: usize, backup: &Backup) {
         let fact = |number| (Item::Key(format!("key{number}")), format!("value {number}."));
@@ -39,7 +41,7 @@ impl Writer {
         self.expect_first(self.positions.len(), backup);
     }
 
-    /// Overwrites the key `filler` with random bytes, and returns the position.
+    /// Overwrites the key `filler` with `len` random bytes, and returns the position of the write.
     pub(crate) fn fill(&self, len: usize) -> u64 {
         let mut value = vec![0; len];
         fastrand::Rng::new().fill(&mut value);

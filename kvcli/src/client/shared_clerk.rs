@@ -32,7 +32,7 @@ struct StoredClerk {
     timeout: Duration,
     timeout_given: bool,
     tls: TlsFiles,
-    /// The certificates that were loaded from those files.
+    /// The certificates that were loaded from the files in `tls`, or `None` without TLS.
     certificates: Option<Tls>,
 }
 

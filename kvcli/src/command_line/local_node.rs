@@ -1,4 +1,5 @@
-//! Finds the nodes that the package runs on this machine, for a `kvcli` that has no endpoints.
+//! Finds the nodes that run on this machine as systemd services of the kvraft package, so that
+//! `kvcli` can reach them when no endpoints are set.
 
 use std::path::Path;
 
@@ -9,8 +10,8 @@ use crate::command_line::settings::DEFAULT_ENDPOINTS;
 use crate::command_line::settings_files::SettingsFile;
 use crate::command_line::sources::{Origin, Setting};
 
-/// Returns the settings with which a client reaches a node of this machine: the addresses of all of
-/// them, and the certificate of the first. Returns `None` if there is no such node.
+/// Returns client settings for the nodes that run as services on this machine: the addresses of all
+/// of them, and the TLS files of the first. Returns `None` if there is no such node.
 pub(crate) fn settings() -> Option<SettingsFile> {
     let services = Service::all();
     let first = services.first()?;
@@ -31,13 +32,14 @@ pub(crate) fn settings() -> Option<SettingsFile> {
     Some(SettingsFile(found))
 }
 
-/// Returns the address at which clients reach the node of a service, unless that is the default.
+/// Returns the client address of a service's node, or `None` if it uses the default address.
 fn endpoint(service: &Service) -> Option<Setting> {
     setting(service, "advertise-client").or_else(|| setting(service, "listen-client"))
 }
 
-/// Returns a setting of a service's node, from its environment file or else its configuration file.
-/// Mistakes in these files are left to `kvnode config check`.
+/// Returns the setting `key` of a service's node, from its environment file or else from its
+/// configuration file. Errors in these files are ignored, because `kvnode config check` reports
+/// them.
 fn setting(service: &Service, key: &'static str) -> Option<Setting> {
     let variable = format!("KVNODE_{}", key.to_uppercase().replace('-', "_"));
     let variables = service.variables().unwrap_or_default();

@@ -28,13 +28,14 @@ pub(crate) struct Settings {
     pub(crate) chosen: Chosen,
     /// The settings files that were read.
     pub(crate) files: SettingsFiles,
-    /// The file of the option `--config`.
+    /// The path given with `--config`, if any.
     pub(crate) config: Option<PathBuf>,
-    /// The options that select the cluster, which suggested commands must repeat.
+    /// The command-line options that select the cluster, as text for the commands that `kvcli`
+    /// suggests in its messages.
     pub(crate) cluster_flags: String,
     pub(crate) namespace: Namespace,
-    /// Whether the user has set the namespace, even to an empty one. Suggested commands must then
-    /// repeat it.
+    /// Whether the user has set the namespace, even to an empty one. If so, the commands that
+    /// `kvcli` suggests in its messages must include `--namespace`.
     pub(crate) namespace_given: bool,
     pub(crate) timeout: Duration,
     /// Whether the user has set the timeout. If so, it is not extended while the cluster is slow.
@@ -116,8 +117,9 @@ impl Settings {
         })
     }
 
-    /// Turns to the node that the package runs on this machine, if `command` only looks at a
-    /// cluster, has no endpoints, and is not served at the default address. `args` are its options.
+    /// Switches the endpoints and TLS files to those of the nodes that run as services on this
+    /// machine, if `command` is `status` or `doctor`, no endpoints are set, and no node answers at
+    /// the default address. `args` are the TLS options of the command line.
     ///
     /// # Errors
     ///
@@ -140,8 +142,8 @@ impl Settings {
         Ok(self)
     }
 
-    /// Makes a `kvcli` that `child` runs read the file of `--config`, too. With the usual files, it
-    /// could reach another cluster.
+    /// Passes the path of `--config` to `child` in `KVCLI_CONFIG`. Otherwise a `kvcli` that the
+    /// child runs would read the default settings files, and could reach another cluster.
     pub(crate) fn pass_config_to(&self, child: &mut std::process::Command) -> std::io::Result<()> {
         if let Some(file) = &self.config {
             child.env("KVCLI_CONFIG", std::path::absolute(file)?);
@@ -222,7 +224,8 @@ pub(crate) fn state_dir() -> Option<PathBuf> {
     Some(state.join("kvcli")).filter(|dir| std::fs::create_dir_all(dir).is_ok())
 }
 
-/// Returns the options that a suggested command needs to address the same keys.
+/// Returns the options that select the current cluster and namespace, as text for a command that
+/// `kvcli` suggests to the user.
 pub(crate) fn cluster_and_namespace_options(settings: &Settings) -> String {
     // Also repeat a namespace from the environment, and an empty one that has replaced it: on
     // another machine the key would differ.

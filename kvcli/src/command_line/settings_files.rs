@@ -11,14 +11,16 @@ use crate::command_line::sources::{CREDENTIALS, KEYS, Origin, SEPARATE_TLS_FILES
 use crate::command_line::{local_node, parse_timeout};
 use crate::failure::Failure;
 
-/// How similar an unknown key must be to a setting, from 0 to 1, to be taken for a misspelling.
+/// The minimum similarity, from 0 to 1, between an unknown name in a settings file and a known
+/// setting for the error to ask "did you mean".
 const SIMILARITY_MIN: f64 = 0.8;
 
-/// The settings files that a command uses, the strongest first.
+/// The settings files that a command uses, in order of precedence, the highest first.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SettingsFiles {
     files: Vec<SettingsFile>,
-    /// Whether the user has named no file, so that the settings of this machine apply.
+    /// Whether these are the default files, because neither `--config` nor `KVCLI_CONFIG` names
+    /// one.
     are_usual: bool,
 }
 
@@ -27,7 +29,8 @@ pub(crate) struct SettingsFiles {
 pub(crate) struct SettingsFile(pub(crate) Vec<Setting>);
 
 impl SettingsFiles {
-    /// Reads the file of the option `--config`, or without one the usual files.
+    /// Reads the settings file `only` (from `--config`), or else the one that `KVCLI_CONFIG` names,
+    /// or else the default files of the user and the system.
     ///
     /// # Errors
     ///
@@ -41,7 +44,8 @@ impl SettingsFiles {
         Ok(SettingsFiles { files: files.map_err(Failure::Usage)?, are_usual })
     }
 
-    /// Returns the settings for the node of this machine, if it has one and no file was named.
+    /// Returns client settings for the nodes that run as services on this machine. Returns `None`
+    /// if there are none, or if the user has named a settings file.
     pub(crate) fn local_node(&self) -> Option<SettingsFile> {
         self.are_usual.then(local_node::settings)?
     }
@@ -81,7 +85,8 @@ impl SettingsFile {
         Ok(file)
     }
 
-    /// Checks that the file has at most one form of TLS settings, and a key for its certificate.
+    /// Checks that the file does not combine `tls` with `tls-ca`, `tls-cert` or `tls-key`, and that
+    /// it has both or neither of `tls-cert` and `tls-key`.
     fn check_tls(&self) -> Result<(), String> {
         let separate = SEPARATE_TLS_FILES.iter().find_map(|key| self.get(key));
         if let Some(separate) = separate.filter(|_| self.get("tls").is_some()) {
@@ -96,8 +101,8 @@ impl SettingsFile {
     }
 }
 
-/// Returns the file that `text` names in the settings file `from`. A relative path starts beside
-/// that file, and `~/` in the user's home directory.
+/// Resolves the path `text`, which appears in the settings file `from`. A relative path starts in
+/// the directory of that file, and `~/` in the user's home directory.
 fn located(text: &str, from: &Path) -> PathBuf {
     match (text.strip_prefix("~/"), std::env::home_dir()) {
         (Some(rest), Some(home)) => home.join(rest),
@@ -105,8 +110,8 @@ fn located(text: &str, from: &Path) -> PathBuf {
     }
 }
 
-/// Checks the value of `key`, and returns it as the option of that name would take it. `source` is
-/// the value as it is written.
+/// Validates the TOML value of the setting `key`, and converts it to the text that the command-line
+/// option of that name takes. `source` is the value as written in the file, for error messages.
 fn checked_text(key: &str, value: &DeValue<'_>, source: &str) -> Result<String, String> {
     if !KEYS.contains(&key) {
         return Err(unknown(key));
@@ -139,7 +144,8 @@ fn checked_text(key: &str, value: &DeValue<'_>, source: &str) -> Result<String, 
     mistake.map_or(Ok(text), |why| Err(wrong(&why)))
 }
 
-/// Returns the error for a key that is no setting. It leaves out the value, which may be a secret.
+/// Returns the error message for the unknown setting `key`, with a suggestion if a known name is
+/// similar. The message leaves out the value, which may be a secret.
 fn unknown(key: &str) -> String {
     let name = key.rsplit('.').next().unwrap_or(key).to_lowercase();
     let similarity = |known: &str| strsim::jaro(known, &name);
@@ -170,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn options_override_variables_which_override_the_users_file_and_then_the_systems() {
+    fn settings_come_from_options_then_variables_then_the_users_file_then_the_system_file() {
         let user = "endpoints = 'u'\ntimeout = '3s'\noutput = 'plain'";
         let system = "endpoints = 's'\ntimeout = '4s'\noutput = 'json'\nnamespace = 'system'";
         let variables = [("KVCLI_ENDPOINTS", "v"), ("KVCLI_TIMEOUT", "2s")];
@@ -190,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_never_changes_the_user_that_a_stronger_source_has_chosen() {
+    fn a_file_never_changes_the_user_identity_set_by_a_settings_source_of_higher_precedence() {
         let admin = "tls = 'admin.pem'\ntoken-file = 'admin.token'";
         let separate = "tls-ca = 'ca'\ntoken-file = 'admin.token'";
         for (options, system, expected) in [

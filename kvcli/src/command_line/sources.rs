@@ -9,7 +9,8 @@ use crate::command_line::Global;
 use crate::command_line::settings_files::{SettingsFile, SettingsFiles};
 use crate::failure::Failure;
 
-/// The names of all settings. Each is a long option, a key of a file, and in capitals a variable.
+/// The names of all settings, as used in settings files and as long options. The environment
+/// variable for `tls-ca`, for example, is `KVCLI_TLS_CA`.
 pub(crate) const KEYS: [&str; 9] = [
     "endpoints",
     "timeout",
@@ -25,7 +26,8 @@ pub(crate) const KEYS: [&str; 9] = [
 /// The settings that say who the client is and whom it trusts. Their values are paths.
 pub(crate) const CREDENTIALS: [&str; 5] = ["tls", "tls-ca", "tls-cert", "tls-key", "token-file"];
 
-/// The settings that together are an alternative to `tls`.
+/// The settings that name the CA, certificate and private key as separate files, whereas `tls`
+/// names one file with all three.
 pub(crate) const SEPARATE_TLS_FILES: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 
 /// Returns the names of all environment variables that configure `kvcli`.
@@ -64,7 +66,8 @@ impl fmt::Display for Origin {
 }
 
 impl Setting {
-    /// Parses the text. An error names its origin.
+    /// Parses the setting's text with `parse`. A failure becomes a usage error that names the
+    /// option, variable or line that the text came from.
     pub(crate) fn parse<T>(
         &self,
         parse: impl FnOnce(&str) -> Result<T, String>,
@@ -85,12 +88,14 @@ impl Setting {
     }
 }
 
-/// The settings that are in effect, apart from the defaults.
+/// The settings in effect that an option, an environment variable or a file has set. Defaults are
+/// not included.
 #[derive(Default, Debug)]
 pub(crate) struct Chosen(Vec<Setting>);
 
 impl Chosen {
-    /// Chooses each setting from its strongest source. `env` looks up an environment variable.
+    /// Takes each setting from the options in `global`, else from the environment, else from the
+    /// first of `files` that has it. `env` looks up an environment variable.
     ///
     /// # Errors
     ///
@@ -147,7 +152,8 @@ impl Chosen {
         Ok(())
     }
 
-    /// Adds the settings of a file that is weaker than all sources so far.
+    /// Adds the settings of `file` that no earlier source has set, except for credentials that
+    /// would conflict with those already chosen.
     pub(crate) fn add_file(&mut self, file: &SettingsFile) {
         let credentials = self.open_credentials();
         for key in KEYS {
@@ -158,8 +164,9 @@ impl Chosen {
         }
     }
 
-    /// Returns the credentials that a weaker source may still supply. It must never change who the
-    /// client is. For example, an admin's token from a file would override the user of `--tls`.
+    /// Returns the names of the credential settings that a file of lower precedence may still
+    /// supply. Such a file must never change who the client is. For example, an admin's token from
+    /// a file would override the user of `--tls`.
     fn open_credentials(&self) -> &'static [&'static str] {
         if self.has_any(&["tls", "tls-ca"]) {
             &[]

@@ -88,7 +88,8 @@ struct ClientFiles {
 }
 
 impl TlsFiles {
-    /// Determines the paths from the `chosen` settings. `args` are those of the command line.
+    /// Determines the paths of the TLS and token files from the `chosen` settings. `args` are the
+    /// TLS options that were given on the command line.
     ///
     /// # Errors
     ///
@@ -131,8 +132,8 @@ impl TlsFiles {
         self.ca.is_some()
     }
 
-    /// Reads the files, and returns clerk options that use them. Prints warnings about them in the
-    /// form of `mode`.
+    /// Reads the TLS and token files, and returns clerk options that use them. If the certificate
+    /// expires soon, prints a warning in the output mode `mode`.
     ///
     /// # Errors
     ///

@@ -10,7 +10,7 @@ use crate::command_line::sources::{KEYS, Origin};
 use crate::failure::Failure;
 use crate::output::{document, say};
 
-/// A setting as it is shown.
+/// One setting in the output of `kvcli config show`, with its value and origin.
 #[derive(Serialize)]
 struct Shown<'a> {
     setting: &'a str,

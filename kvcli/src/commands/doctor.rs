@@ -106,13 +106,13 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Escapes the control characters of a step. Backslashes stay as they are, because the commands of
-/// the demo begin with one.
+/// Escapes the control characters in one step of a finding's advice. Backslashes stay as they are,
+/// because the commands of the demo's shell begin with one.
 fn printable(step: &str) -> String {
     Vec::from_iter(step.split('\\').map(|part| escape(part.as_bytes()))).join("\\")
 }
 
-/// Returns the finding for a warning about this client's own certificate.
+/// Turns the warning that this client's own certificate expires soon into a finding with advice.
 fn own_certificate_expires(warning: String) -> Finding {
     let next = "then replace its copies, and see that this finding ends: kvcli doctor";
     Finding { member: None, finding: format!("this client, {warning}"), next: vec![next.into()] }
@@ -129,8 +129,8 @@ fn for_service(overview: &Overview, mut finding: Finding) -> Finding {
     finding
 }
 
-/// Replaces the advice for a problem of the demo's cluster with the commands that end its faults:
-/// those of the member if it has any, and otherwise those of the others, which have caused it.
+/// Replaces a finding's advice with the commands of the demo's shell that end `faults`. If the
+/// finding's member has faults, only those are named. Without any faults, the advice is unchanged.
 fn for_demo(faults: &[Advice], mut finding: Finding) -> Finding {
     let is_own = |fault: &&Advice| Some(&fault.name) == finding.member.as_ref();
     let own = Vec::from_iter(faults.iter().filter(is_own));
@@ -184,10 +184,10 @@ fn problems(overview: &Overview, has_tls: bool) -> Vec<Finding> {
     findings
 }
 
-/// The step that shows what a member's addresses mean on its machine.
+/// The advice to check, on a member's machine, at which addresses the node listens.
 const CHECK_ADDRESSES: &str = "on its machine, see where it listens: kvnode config check";
 
-/// Returns the names of the members that have no connection to the voter of `row`.
+/// Returns the names of the members that report having no connection to the voter in `row`.
 fn cut_off_from<'a>(overview: &'a Overview, row: &Row) -> Vec<&'a str> {
     let lacks_it = |node: &NodeStatus| {
         row.member.as_ref().is_some_and(|member| node.setup.unreached.contains(&member.id))
@@ -216,7 +216,8 @@ fn unreached_by_peers(overview: &Overview, row: &Row) -> Option<Finding> {
     Some(Finding::of(&member.name, finding, &[next, CHECK_ADDRESSES]))
 }
 
-/// Returns a finding if the others are connected to a member, but this client cannot connect.
+/// Returns a finding if this client cannot reach the voter in `row`, although the other members are
+/// connected to it.
 fn unreached_by_client(overview: &Overview, row: &Row) -> Option<Finding> {
     let why = match row.answer.as_ref().err()? {
         Some(

@@ -34,7 +34,8 @@ const KEY_SHOWN_MAX: usize = 80;
 struct Parsed {
     op: OwnedOp,
     checks: Vec<String>,
-    /// Empty if there is an `else` list, because a failure does not tell which list was taken.
+    /// The labels of the writes. Empty if the transaction has an `else` branch, because a failure
+    /// does not tell which branch was taken.
     writes: Vec<String>,
 }
 
@@ -86,7 +87,8 @@ pub(crate) fn run(file: Option<&Path>, settings: &Settings) -> Result<(), Failur
     Err(Failure::No(format!("not committed: {why}")))
 }
 
-/// Prints the result of a transaction. Unless it is JSON, the keys that were read look like a scan.
+/// Prints the result of a transaction. In output modes other than JSON, a transaction with reads
+/// prints the keys that it has read, as `kvcli scan` would.
 fn print(WriteReply { written, reads }: &WriteReply, mode: Mode) -> Result<(), Failure> {
     if reads.is_none() && matches!(written.outcome, WriteOutcome::Decided { has_reads: true, .. }) {
         output::warn(mode, "the transaction has run, but the history no longer has its reads");

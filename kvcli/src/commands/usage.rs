@@ -1,4 +1,4 @@
-//! `kvcli du`: shows which keys fill the memory.
+//! `kvcli du`: shows which groups of keys use the most memory.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -32,8 +32,8 @@ pub(crate) struct UsageArgs {
     separators: OsString,
 }
 
-/// The keys that are equal up to their next separator, or a single key without one. The largest
-/// group sorts first.
+/// One row of `kvcli du`: the keys that are equal up to the first separator after the prefix, or a
+/// single key without such a separator. The group that uses the most memory sorts first.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Group {
     bytes: Reverse<u64>,
@@ -41,10 +41,11 @@ struct Group {
     keys: u64,
 }
 
-/// Adds up keys that arrive in byte order, and keeps only the largest groups.
+/// The running totals of `kvcli du`. Keys must be added in byte order, and only the `--limit`
+/// largest groups are kept.
 struct Tally<'a> {
     args: &'a UsageArgs,
-    /// The group of the last key, which may still grow.
+    /// The group of the most recently added key, to which further keys may still belong.
     current: Group,
     largest: BTreeSet<Group>,
 }
@@ -87,7 +88,8 @@ pub(crate) fn run(args: &UsageArgs, settings: &Settings) -> Result<(), Failure> 
     Ok(output::summary(&mut io::stderr(), settings.mode, &summary)?)
 }
 
-/// Returns the memory that a node counts for a key whose namespace was stripped.
+/// Returns the bytes of memory that a node counts for `record`. `namespace_len` is the length of
+/// the namespace prefix that has been stripped from its key.
 fn memory_of(record: &KeyRecord, namespace_len: usize) -> u64 {
     let key_len = (namespace_len + record.key.len()) as u64;
     let lease_bytes = if record.lease.is_some() { LEASED_KEY_BYTES + key_len } else { 0 };

@@ -54,7 +54,7 @@ pub(super) struct DemoContext {
     clerk: Driver,
 }
 
-/// Starts the nodes, each behind a relay.
+/// Starts the demo's nodes, each behind a relay that carries its peer traffic and can cut it off.
 fn start_cluster(
     kvnode: &Path,
     dir: &Path,
@@ -166,7 +166,7 @@ impl DemoContext {
         newest.map(|(at, _)| at)
     }
 
-    /// Returns whether a node has this fault now.
+    /// Returns whether the node with the index `at` currently has `fault`.
     pub(super) fn has(&self, at: usize, fault: Fault) -> bool {
         let node = &self.cluster.nodes[at];
         match fault {
@@ -176,7 +176,8 @@ impl DemoContext {
         }
     }
 
-    /// Returns whether a node runs and is not cut off.
+    /// Returns whether the node with the index `at` has no fault: it is not down, paused or cut
+    /// off.
     pub(super) fn is_sound(&self, at: usize) -> bool {
         Fault::ALL.into_iter().all(|fault| !self.has(at, fault))
     }

@@ -1,4 +1,4 @@
-//! What the user has done to the demo's nodes, and the commands that undo it.
+//! The faults that the user has caused in the demo's nodes, and the commands that end them.
 //!
 //! The demo's HTTP server publishes this, so that the status page and `kvcli doctor` can advise
 //! `\restart n3` where they would tell an operator to run `kvnode`.
@@ -36,7 +36,7 @@ impl Fault {
         }
     }
 
-    /// Returns the command of the demo's shell that ends this fault of a node.
+    /// Returns the command of the demo's shell that ends this fault on the node `name`.
     pub(super) fn cure(self, name: &str) -> String {
         match self {
             Fault::Down => format!(r"\restart {name}"),
@@ -46,8 +46,8 @@ impl Fault {
     }
 }
 
-/// The present faults by the names of their nodes. The shell changes them, and the threads of the
-/// relays and of the HTTP server read them. Clones share one set.
+/// The set of active faults, each with the name of its node. The demo's shell changes the set, and
+/// the threads of the relays and of the HTTP server read it. Clones share one set.
 #[derive(Clone, Default)]
 pub(super) struct Faults(Arc<Mutex<BTreeSet<(String, Fault)>>>);
 
@@ -65,14 +65,14 @@ impl Faults {
     }
 }
 
-/// A fault of a node, as `/faults` of the demo's HTTP server lists it.
+/// An active fault of a node and how to end it, as the demo's HTTP server lists it at `/faults`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Advice {
     pub(crate) name: String,
     /// The node's address for clients.
     address: String,
     state: String,
-    /// The step that ends the fault, as `TEXT: COMMAND`.
+    /// The advice on how to end the fault, such as `type in the demo's shell: \heal n1`.
     pub(crate) next: String,
 }
 
@@ -83,8 +83,9 @@ impl Advice {
         Advice { name: name.to_owned(), address: address.to_owned(), state, next }
     }
 
-    /// Asks the demo that the environment names for the faults of these members. There are none if
-    /// that demo has ended, or if the members belong to another cluster.
+    /// Fetches the active faults of the members in `overview` from the demo's HTTP server, whose
+    /// address is in `KVRAFT_DEMO`. Returns an empty list if no demo answers, or if the members
+    /// belong to another cluster.
     pub(crate) fn fetch(overview: &Overview) -> Vec<Advice> {
         let demo = std::env::var(VARIABLE).ok().and_then(|address| address.parse().ok());
         let mut all = demo.and_then(|demo| get_faults(demo).ok()).unwrap_or_default();

@@ -27,7 +27,7 @@ const CONNECTIONS_MAX: usize = 8;
 /// The time after which a silent connection is closed, which frees its thread.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Starts the server on background threads, and returns its address.
+/// Starts the demo's HTTP server on background threads, and returns its address.
 pub(super) fn serve(view: &View) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     for _ in 0..CONNECTIONS_MAX {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_logs_are_refused_to_other_sites() {
+    fn a_request_for_the_logs_from_a_foreign_web_origin_gets_403() {
         let mut site = TcpStream::connect(serve(&View::default()).unwrap()).unwrap();
         site.write_all(b"GET /logs HTTP/1.0\r\nOrigin: http://example.com\r\n\r\n").unwrap();
         assert!(io::read_to_string(site).unwrap().starts_with("HTTP/1.0 403"));

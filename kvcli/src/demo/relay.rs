@@ -26,15 +26,16 @@ const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const CONNECT_WAIT_MAX: Duration = Duration::from_millis(100);
 const BUFFER_LEN: usize = 64 << 10;
 
-/// The relay in front of one node.
+/// A TCP proxy for the connections from peers to one node. It drops their traffic while the node at
+/// either end is cut off.
 pub(super) struct Relay {
     name: String,
-    /// Where the other nodes connect.
+    /// The address on which the relay listens, and which the other nodes know as this node's.
     public: SocketAddr,
-    /// Where the node listens.
+    /// The address on which the node itself listens for peers, and to which the relay forwards.
     private: SocketAddr,
     faults: Faults,
-    /// Whether the last attempt to listen has failed.
+    /// Whether the relay's last attempt to listen on `public` has failed.
     is_port_taken: AtomicBool,
 }
 
@@ -44,8 +45,8 @@ pub(super) struct Relay {
 pub(super) struct PortTaken(SocketAddr);
 
 impl Relay {
-    /// Starts a relay on background threads. They end when the result is dropped and the node has
-    /// stopped.
+    /// Starts a relay from `public` to the node `name` at `private`, on background threads. The
+    /// threads end once the returned relay has been dropped and the node has stopped.
     pub(super) fn start(
         name: &str,
         public: SocketAddr,
@@ -68,7 +69,8 @@ impl Relay {
         }
     }
 
-    /// Accepts connections until the node has ended.
+    /// Accepts connections from peers and relays each on its own thread, until the node has
+    /// stopped.
     fn accept(self: &Arc<Relay>, listener: TcpListener) {
         let listener = Arc::new(listener);
         while let Ok((peer, _)) = listener.accept() {
@@ -80,7 +82,8 @@ impl Relay {
         stop_listening(&listener);
     }
 
-    /// Copies the bytes of one connection until either side closes it.
+    /// Connects to the node, and copies bytes between it and `peer` until either closes the
+    /// connection.
     fn carry(&self, peer: &TcpStream, listener: &TcpListener) -> io::Result<()> {
         let node = &TcpStream::connect_timeout(&self.private, CONNECT_WAIT_MAX)
             .inspect_err(|_| self.stop_if_node_has_ended(listener))?;
@@ -116,8 +119,9 @@ pub(super) fn is_listening(address: SocketAddr) -> bool {
     }
 }
 
-/// Listens only while the node does. A refused connection tells the peers that a process has ended,
-/// and they then elect a new leader without waiting for a timeout.
+/// Runs a relay, keeping its public port open only while its node listens. A refused connection
+/// tells the peers that the node's process has ended, so they elect a new leader without waiting
+/// for a timeout.
 fn listen_while_node_runs(relay: &Weak<Relay>) {
     while let Some(relay) = relay.upgrade() {
         if is_listening(relay.private) {
@@ -137,8 +141,8 @@ fn stop_listening(listener: &TcpListener) {
     let _ = socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both);
 }
 
-/// Reads the first frame of a connection. Returns the name of the node that has sent it, which is
-/// empty if it is not a node's greeting, and all bytes that were read.
+/// Reads the first frame of a connection. Returns the name of the sending node (empty if the frame
+/// is not a peer's `Hello`), and all bytes that were read, which still have to be forwarded.
 fn read_greeting(mut peer: &TcpStream) -> io::Result<(String, io::Cursor<Vec<u8>>)> {
     let mut frames = FrameBuffer::new(FRAME_BODY_LEN_MAX);
     let mut bytes = Vec::new();
@@ -160,8 +164,9 @@ fn read_greeting(mut peer: &TcpStream) -> io::Result<(String, io::Cursor<Vec<u8>
     Ok((sender, io::Cursor::new(bytes)))
 }
 
-/// Copies bytes until `from` ends, and drops them while `is_cut`. A stream with a gap is of no use,
-/// so it ends when the cut does.
+/// Copies bytes from `from` to `to` until `from` ends, but discards them while `is_cut` returns
+/// true. After discarding any, it returns at the first read after the cut, because a stream with a
+/// gap is useless.
 fn copy(mut from: impl io::Read, mut to: &TcpStream, is_cut: impl Fn() -> bool) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_LEN];
     let mut has_gap = false;
@@ -192,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_sees_its_node_end_is_refused_when_it_dials_again() {
+    fn a_relay_refuses_a_peer_that_reconnects_right_after_the_node_has_stopped() {
         let node = TcpListener::bind("127.0.0.1:0").unwrap();
         let public = launcher::free_addresses(Ipv4Addr::LOCALHOST.into(), 1).unwrap()[0];
         let _relay = Relay::start("n1", public, node.local_addr().unwrap(), Faults::default());

@@ -22,7 +22,8 @@ pub(crate) struct Controls<'a> {
     demo: &'a mut DemoContext,
     /// The address of the demo's HTTP server.
     page: SocketAddr,
-    /// The nodes that led when they got a fault which they still have, the latest last.
+    /// The active faults that hit a node while it was the leader, each with the node's index,
+    /// oldest first. They let `\resume leader` find the node that `\pause leader` has paused.
     former_leaders: Vec<(usize, Fault)>,
 }
 
@@ -42,7 +43,8 @@ enum Verb {
     End(Fault),
 }
 
-/// The commands that take the name of a node, each with the word that reports it.
+/// The backslash commands that take a node's name, each with its action and the word that is
+/// printed when it is done.
 const VERBS: [(&str, Verb, &str); 6] = [
     (r"\kill", Verb::Begin(Fault::Down), "killed"),
     (r"\restart", Verb::End(Fault::Down), "restarted"),
@@ -74,7 +76,7 @@ impl<'a> Controls<'a> {
         [r"\status", r"\log", r"\help"].into_iter().chain(verbs).map(str::to_owned).collect()
     }
 
-    /// Returns the names of the nodes and the words that stand for nodes, for tab completion.
+    /// Returns the names of the nodes, and `leader`, `follower` and `all`, for tab completion.
     pub(crate) fn nodes(&self) -> Vec<String> {
         let names = self.demo.cluster.nodes.iter().map(|node| node.name.as_str());
         names.chain(["leader", "follower", "all"]).map(str::to_owned).collect()
@@ -137,7 +139,8 @@ impl<'a> Controls<'a> {
         Ok(())
     }
 
-    /// Begins or ends a fault of the nodes that `name` stands for, and reports what follows.
+    /// Begins or ends a fault on the nodes that `name` stands for, waits for the cluster to react,
+    /// and prints the outcome.
     fn act(&mut self, verb: Verb, name: &str) -> anyhow::Result<()> {
         let leader = self.demo.leader();
         let nodes = self.find(verb, name, leader)?;
@@ -161,8 +164,8 @@ impl<'a> Controls<'a> {
         Ok(say(&format!("{done} {}{outcome}", names.join(", ")))?)
     }
 
-    /// Returns the nodes that `name` stands for, and to which the verb applies. Fails with the
-    /// reason if there are none.
+    /// Resolves `name` (a node's name, `leader`, `follower` or `all`) to the indexes of the nodes
+    /// to which `verb` can be applied. Fails with the reason if there are none.
     fn find(&self, verb: Verb, name: &str, leader: Option<usize>) -> anyhow::Result<Vec<usize>> {
         // After `\pause leader`, `\resume leader` means the same node, and not its successor.
         let former = self.former_leaders.iter().rfind(|(_, fault)| verb == Verb::End(*fault));
@@ -186,8 +189,9 @@ impl<'a> Controls<'a> {
         Ok(nodes)
     }
 
-    /// Returns the node that `follower` stands for: one that got the fault which the verb ends
-    /// while it did not lead, or else a sound one that does not lead now.
+    /// Chooses the node that the word `follower` means in a command. If `verb` ends a fault, a node
+    /// that got this fault as a follower is preferred. Otherwise it is the first node that has no
+    /// fault and is not the leader.
     fn follower(&self, verb: Verb, leader: Option<usize>) -> Option<usize> {
         let was_hit = |at: &usize| match verb {
             Verb::Begin(_) => false,
@@ -220,7 +224,8 @@ fn parse(line: &str) -> Control {
     }
 }
 
-/// Returns why a verb does not apply to a node, if it does not.
+/// Returns why `verb` cannot be applied to node `at`, such as "n1 is paused already", or `None` if
+/// it can.
 fn obstacle(demo: &DemoContext, verb: Verb, at: usize) -> Option<String> {
     let name = &demo.cluster.nodes[at].name;
     match verb {
@@ -239,7 +244,7 @@ fn obstacle(demo: &DemoContext, verb: Verb, at: usize) -> Option<String> {
     }
 }
 
-/// Names a fault and its cure, as in `n1 is down: \restart n1`.
+/// Describes a node's fault and the command that ends it, as in `n1 is down: \restart n1`.
 fn describe(name: &str, fault: Fault) -> String {
     format!("{name} is {}: {}", fault.state(), fault.cure(name))
 }
@@ -259,7 +264,8 @@ fn apply(demo: &mut DemoContext, verb: Verb, at: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for a new leader if a fault has hit the old one, and returns what there is to report.
+/// Waits for a new leader if a fault has hit the old `leader`. Returns a message that names the new
+/// leader or says that the majority is lost, or `None` if there was no leader to replace.
 fn await_successor(
     demo: &mut DemoContext,
     leader: Option<usize>,
@@ -277,8 +283,8 @@ fn await_successor(
     Ok(Some(format!("{successor} leads after {} ms", started.elapsed().as_millis())))
 }
 
-/// Waits until nodes have caught up after a fault, if they can, and returns what there is to
-/// report.
+/// Waits until `nodes` have caught up after the end of a fault, and returns a message with the time
+/// since `started`. If another fault or the lack of a majority prevents that, the message says so.
 fn await_return(
     demo: &mut DemoContext,
     nodes: &[usize],

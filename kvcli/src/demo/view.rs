@@ -11,12 +11,12 @@ use super::context::{DemoContext, status_clerk};
 use super::faults::{Advice, Fault, Faults};
 use super::relay::is_listening;
 
-/// The number of log entries that are shown.
+/// The number of most recent log entries that `\log` and the status page show.
 const ENTRIES_SHOWN: u64 = 10;
-/// The maximum number of characters of an entry, so that three logs fit into 80 columns.
+/// The maximum number of characters shown of a log entry, so that three logs fit into 80 columns.
 const ENTRY_LEN_MAX: usize = 22;
 
-/// What it takes to look at the nodes from any thread.
+/// A handle with which any thread can read the faults and the logs of the demo's nodes.
 #[derive(Clone, Default)]
 pub(super) struct View {
     pub(super) nodes: Vec<ViewedNode>,
@@ -96,8 +96,8 @@ fn row(title: &str, cells: impl Iterator<Item = Option<impl ToString>>) -> Vec<S
     [title.to_owned()].into_iter().chain(cells).collect()
 }
 
-/// Returns the entries in the output of `kvnode dump` by their index, each as its term and a few
-/// words.
+/// Parses the output of `kvnode dump` into a map from log index to a short description of the
+/// entry, such as `t3 put colour`.
 fn parse_dump(dump: &str) -> BTreeMap<u64, String> {
     let mut log = BTreeMap::new();
     for (index, entry) in dump.lines().filter_map(parse_entry) {
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_that_were_overwritten_are_not_shown() {
+    fn parsing_a_log_dump_drops_entries_that_a_later_leader_has_overwritten() {
         let dump = "identity: n1, node 1 of cluster 5, disk 7
             batch at 4096, 90 bytes: t1 commit i6, 3 entries from i7
               i7/t1 10ms announce n1 disk 7 clients at here

@@ -6,8 +6,8 @@ use std::process::Command;
 use crate::fake::{Behaviour, Fake};
 use crate::program::{self, CommandOutput};
 
-/// Writes the settings file of a user whose home directory is `home`, and returns a `kvcli` of that
-/// user.
+/// Writes `settings` to `.config/kvcli.toml` in `home`, and returns a `kvcli` command that has
+/// `home` as its home directory.
 fn kvcli_of_user(home: &Path, settings: &str) -> Command {
     std::fs::create_dir_all(home.join(".config")).unwrap();
     std::fs::write(home.join(".config/kvcli.toml"), settings).unwrap();
@@ -40,7 +40,7 @@ fn config_show_names_the_file_variable_or_option_of_each_setting() {
 }
 
 #[test]
-fn a_bad_settings_file_stops_every_command_unless_another_one_is_named() {
+fn an_invalid_settings_file_is_a_usage_error_unless_another_file_is_named() {
     let home = tempfile::tempdir().unwrap();
     let kvcli = || {
         let mut command = kvcli_of_user(home.path(), "\n\ntimeout = 5\n");
@@ -71,7 +71,7 @@ fn a_shell_reads_its_settings_file_once_and_uses_it_for_every_line() {
 }
 
 #[test]
-fn errors_name_the_lines_of_the_settings_that_they_may_be_due_to() {
+fn an_error_that_a_setting_may_have_caused_names_its_file_and_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("f.toml");
     let get = |settings: &str| {

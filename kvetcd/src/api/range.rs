@@ -292,8 +292,10 @@ pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse
     RangeResponse { header: None, kvs, more, count: page.count.cast_signed() }
 }
 
-/// Handles `Compact`. In etcd that cancels no watcher who keeps up. Gateways poll for events, so
-/// they first get the time to fetch those up to the revision.
+/// Handles etcd's `Compact` call, which drops the history before a revision.
+///
+/// In etcd, a compaction does not cancel watchers that keep up. Gateways poll for events, so this
+/// first waits to give them time to fetch the events up to that revision.
 pub(crate) async fn compact(user: &User, request: CompactionRequest) -> Result<HeaderResponse> {
     let position = u64::try_from(request.revision).map_err(|_| Error::Compacted(0))?;
     let began = Instant::now();

@@ -38,18 +38,19 @@ struct Stream {
     due: mpsc::UnboundedSender<Weak<Watcher>>,
 }
 
-/// The queue of a stream's responses. It takes one response, or with `extra_memory` several short
-/// ones that are then sent together.
+/// The queue of responses that a watch stream has yet to send. It holds one response, or several
+/// short ones if it has `extra_memory`, so that they can be sent together.
 struct Responses {
     queue: mpsc::UnboundedSender<(Result<Buffered<WatchResponse>>, OwnedSemaphorePermit)>,
     /// The free space of the queue, with a permit for each byte.
     room: Arc<Semaphore>,
-    /// The memory for more than one response. Only a stream with several watchers asks for it.
+    /// The memory charged for queueing more than one response. Only a stream with several watchers
+    /// requests it.
     extra_memory: Option<Share>,
 }
 
 impl Responses {
-    /// Adds a response or the final error, as soon as there is room for it.
+    /// Waits until the queue has space, and adds a response, or the error that ends the stream.
     async fn send(&self, response: Result<Buffered<WatchResponse>>) {
         let len = response.as_ref().map_or(0, |response| response.value.encoded_len());
         let bytes = match self.extra_memory {

@@ -20,7 +20,8 @@ use tonic::{Code, Status};
 use super::Options;
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 
-/// The length of what precedes a message: a flag for compression, and the message's length.
+/// The length of the prefix of a gRPC message: one byte for the compression flag, and four for the
+/// message's length.
 const PREFIX_LEN: usize = 5;
 const NO_ANSWER: &str = "no answer within --timeout";
 const NO_GRPC: &str = "no answer in gRPC: check the port, http or https, and --source-cert";
@@ -35,7 +36,7 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    /// Connects to the source, and logs in if the options name a user.
+    /// Connects to the etcd that is being imported, and logs in if `--source-user` is set.
     pub(super) async fn connect(options: &Options) -> Result<Etcd> {
         let sender = timeout(options.timeout, dial(options)).await.context(NO_ANSWER)??;
         let mut etcd =

@@ -1,9 +1,9 @@
-//! Writes the keys in the order in which etcd has created them, each at a position of its own. That
-//! order decides who holds a lock or leads an election, and who is next.
+//! Writes the imported keys to the cluster in the order in which etcd created them, each at its own
+//! log position. That order decides who holds a lock or leads an election, and who is next.
 //!
-//! Waiting for each write would take a sync per key. So many are sent at once, and each checks that
-//! the key before it exists. If one overtakes another, it fails with all after it, and is sent
-//! again.
+//! Waiting for each write would take a sync per key. So many writes are sent at once, and each
+//! checks that the previous key exists. A write that overtakes its predecessor therefore fails, as
+//! do all later ones, and they are sent again.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,7 +34,8 @@ pub(super) fn check_limits(Content { records, .. }: &Content) -> Result<()> {
     Ok(())
 }
 
-/// Writes the keys that the cluster does not have yet, given what is `present`.
+/// Writes the keys of `content` that the cluster lacks, or has with the wrong value, lease or
+/// order. `present` says what the cluster already has, and `timeout` applies to each write.
 pub(super) fn write(
     mut driver: Driver,
     content: &Content,
@@ -70,7 +71,8 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Returns the transaction that creates the key of `record`, if that of `previous` exists.
+/// Returns a transaction that puts the key of `record`, on the condition that the key of
+/// `previous`, if given, exists.
 fn creation(record: &KeyValue, previous: Option<&KeyValue>) -> OwnedOp {
     let KeyValue { key, value, lease, .. } = record;
     let mut txn = TxnBuilder::default();
@@ -81,8 +83,8 @@ fn creation(record: &KeyValue, previous: Option<&KeyValue>) -> OwnedOp {
     txn.build()
 }
 
-/// Sends many writes at a time, and passes their outcomes to `go_on` in order until it returns
-/// false. No write is pending when this succeeds.
+/// Sends the writes `ops`, many at a time, and passes their outcomes in order to `go_on`. Sends no
+/// more once `go_on` returns false. On success, every write that was sent has been answered.
 fn pipeline(
     driver: &mut Driver,
     mut ops: impl Iterator<Item = OwnedOp>,

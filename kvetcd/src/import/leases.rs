@@ -18,14 +18,14 @@ use crate::api::native_lease;
 /// The number of leases that are granted at the same time, so that they share their syncs.
 const GRANTS_AT_ONCE: usize = 512;
 
-/// A task for each lease that keeps it alive. They stop when this is dropped.
+/// The background tasks that renew the imported leases, one per lease. Dropping this stops them.
 pub(super) struct Keepers {
     tasks: JoinSet<Result<()>>,
     end: watch::Sender<()>,
 }
 
 impl Keepers {
-    /// Returns once all leases of `content` exist in the cluster.
+    /// Grants all leases of `content` in the cluster, and starts a task for each that renews it.
     pub(super) async fn start(clerk: &AsyncClerk, content: &Content) -> Result<Keepers> {
         let mut keepers = Keepers { tasks: JoinSet::new(), end: watch::Sender::new(()) };
         let mut progress = Progress::begin("leases granted");
@@ -43,7 +43,8 @@ impl Keepers {
         Ok(keepers)
     }
 
-    /// Renews all leases a last time, so that their clients have a whole TTL to come over.
+    /// Renews all leases a last time and stops the tasks, so that clients have a full TTL to switch
+    /// from etcd to the cluster.
     pub(super) async fn finish(self) -> Result<()> {
         drop(self.end);
         self.tasks.join_all().await.into_iter().collect()

@@ -1,4 +1,5 @@
-//! Reads the keys and leases of etcd. No call here changes anything, not even the time of a lease.
+//! Reads the keys and leases of the etcd that is being imported. Nothing here changes etcd, or
+//! renews its leases.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +14,19 @@ use crate::messages::{
     RangeResponse,
 };
 
-/// The keys in one response. etcd counts all remaining keys for each, so short pages take long, and
-/// it sends 2 GiB at most, which this many of the longest values stay below.
+/// The maximum number of keys to read from etcd in one request. Small pages are slow, because etcd
+/// counts all remaining keys for each. This many of the longest values still stay below etcd's
+/// response limit of 2 GiB.
 const PAGE_KEYS: i64 = 1000;
 /// The number of leases that are read at the same time.
 const READS_AT_ONCE: usize = 32;
 
-/// What etcd has at one revision.
+/// All keys and leases of etcd, with the revision at which the keys were read.
 pub(super) struct Content {
     pub(super) revision: i64,
     /// The keys, in the order of their creation.
     pub(super) records: Vec<KeyValue>,
-    /// The granted TTL of each lease, in seconds.
+    /// The TTL with which each lease was granted, in seconds, by lease id.
     pub(super) leases: BTreeMap<i64, u64>,
 }
 
@@ -46,7 +48,8 @@ impl Content {
         }
     }
 
-    /// Reads etcd again, and fails if anything but the end of leases has changed it.
+    /// Reads etcd again, and fails if it differs from this content, except that leases may have
+    /// expired or been revoked.
     pub(super) async fn confirm(&self, options: &Options) -> Result<()> {
         // The first connection may have been idle for longer than its login lasts.
         let etcd = Etcd::connect(options).await?;
@@ -55,7 +58,8 @@ impl Content {
         self.check_unchanged(&Content { revision, records, leases: read_leases(&etcd).await? })
     }
 
-    /// Fails unless `later` differs from this content only by leases that have ended.
+    /// Fails if a key in `later` was added, changed or deleted. Keys that were deleted together
+    /// with their lease are allowed, and only logged.
     fn check_unchanged(&self, later: &Content) -> Result<()> {
         let mut left =
             BTreeMap::from_iter(later.records.iter().map(|record| (&record.key, record)));
@@ -109,7 +113,7 @@ async fn read_leases(etcd: &Etcd) -> Result<BTreeMap<i64, u64>> {
     Ok(ttls)
 }
 
-/// Returns the present revision, and all its keys in the order of their creation.
+/// Returns etcd's current revision, and all keys at that revision in the order of their creation.
 async fn read_keys(etcd: &Etcd) -> Result<(i64, Vec<KeyValue>)> {
     let mut request =
         RangeRequest { key: vec![0], range_end: vec![0], limit: PAGE_KEYS, ..Default::default() };
@@ -135,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_end_of_a_lease_may_change_the_source_during_an_import() {
+    fn an_import_fails_if_etcd_changes_meanwhile_except_by_the_end_of_a_lease() {
         let record = |key: &str, lease| KeyValue { key: key.into(), lease, ..KeyValue::default() };
         let content = |records: &[&KeyValue], leases: &[i64]| Content {
             revision: 1,

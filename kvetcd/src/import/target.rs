@@ -1,4 +1,4 @@
-//! Compares the cluster with what etcd has.
+//! Compares the keys and leases in the kvraft cluster with those of the etcd being imported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,21 @@ use clerk::{AsyncClerk, Index, Range};
 use super::source::Content;
 use crate::api::etcd_lease;
 
-/// How the cluster relates to the content of etcd.
+/// The result of comparing the cluster's keys and leases with those of etcd.
 pub(super) struct Comparison {
-    /// What the cluster has for each record of etcd, in their order.
+    /// What the cluster has under each of etcd's keys, in the order of `Content::records`.
     pub(super) copies: Vec<Found>,
-    /// The first key that is no copy, and that no earlier import has left to expire.
+    /// The first key in the cluster that etcd lacks, or has with another value or lease. Leftovers
+    /// of an earlier import whose lease has since ended in etcd do not count, as they will expire.
     pub(super) first_other: Option<Vec<u8>>,
-    /// A lease of etcd whose id a client of the cluster has taken.
+    /// The id of one of etcd's leases that a client of the cluster already uses for its own lease.
     taken_lease: Option<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
     Nothing,
-    /// The key has another value or lease.
+    /// The cluster has the key, but with another value or lease than etcd.
     Different,
     Equal {
         created: Index,
@@ -66,7 +67,8 @@ impl Comparison {
         Ok(Comparison { copies, first_other, taken_lease })
     }
 
-    /// Fails if keys would be attached to the lease of another client, who could then delete them.
+    /// Fails if a client of the cluster already uses the id of one of etcd's leases. Imported keys
+    /// would be attached to that client's lease, and it could delete them by revoking it.
     pub(super) fn check_leases(&self) -> Result<()> {
         let Some(id) = self.taken_lease else { return Ok(()) };
         bail!(
@@ -75,8 +77,11 @@ impl Comparison {
         )
     }
 
-    /// Returns the places of the records that have no equal copy yet. A key with a lease may queue
-    /// for a lock, so its copy counts only if those before it were created in the right order.
+    /// Returns the indexes in `content.records` of the keys that must still be written.
+    ///
+    /// These are the keys without an equal copy in the cluster, and some keys with a lease. Such a
+    /// key may be queued for a lock, so its copy counts only if it was created after valid copies
+    /// of all earlier keys with a lease.
     pub(super) fn missing(&self, content: &Content) -> Vec<usize> {
         let mut missing = Vec::new();
         let mut last_created = Index(0);

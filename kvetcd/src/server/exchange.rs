@@ -123,8 +123,8 @@ impl Exchange<'_> {
     }
 }
 
-/// Joins short frames that are ready at the same time. So the events of many watchers on one stream
-/// share a system call.
+/// Merges short data frames of a response that are ready at the same time, so that the events of
+/// many watchers on one stream are written with one system call.
 fn joined(frames: impl Stream<Item = Frame<Bytes>>) -> impl Stream<Item = Frame<Bytes>> {
     let is_short =
         |frame: &Frame<Bytes>| frame.data_ref().is_some_and(|data| data.len() < SHORT_LEN_MAX);

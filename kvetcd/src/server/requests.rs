@@ -67,8 +67,9 @@ impl Requests {
         Ok(request)
     }
 
-    /// Drops the rest of the body if the method takes no further request. Otherwise a client could
-    /// fill the memory for unread frames through a call that needs no credentials.
+    /// Discards the rest of the request body, unless the method takes a stream of requests.
+    /// Otherwise a client could send extra bytes on a call that needs no credentials, and so fill
+    /// the memory for unread frames.
     pub(super) fn skip_rest_unless_stream(&mut self) {
         if !self.has_many {
             self.body = stream::empty().boxed();

@@ -145,8 +145,11 @@ const FIELDS: [&str; 8] = [
     "token",
 ];
 
-/// Returns a copy of what a call needs of its head. The whole head can take ten times the memory
-/// that is charged for a call, and each of its fields keeps the buffer of all others alive.
+/// Copies the parts of an HTTP request head that the gateway needs: version, method, path and the
+/// headers in `FIELDS`, truncated to `FIELD_LEN_MAX`.
+///
+/// The original head can take ten times the memory that is charged for a call, and each of its
+/// header fields keeps the buffer of all others alive.
 fn essentials(whole: Parts) -> Parts {
     fn cut(bytes: &[u8]) -> &[u8] {
         &bytes[..bytes.len().min(FIELD_LEN_MAX)]

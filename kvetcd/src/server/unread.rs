@@ -32,11 +32,12 @@ use crate::errors::{Error, Result};
 use crate::limits::{READ_BURST_LEN, UNREAD_CHUNK_BYTES, UNREAD_GRANTED_BYTES};
 use crate::shares::{Account, Share};
 
-/// The most frames that are joined into one chunk of a queue.
+/// The maximum number of HTTP/2 frames that are copied into one `Chunk`.
 const JOINED_FRAMES_MAX: usize = 1024;
 
-/// Returns the bytes of a request body as its reader asks for them. That suits HTTP/1, where the
-/// rest waits in the socket. They end with the first error, which a broken body repeats for ever.
+/// Returns a request body as a stream of bytes that is read only when it is polled. That suits
+/// HTTP/1, where the rest waits in the socket. The stream ends after the first error, which a
+/// broken body would repeat for ever.
 pub(super) fn on_demand(body: Incoming) -> Messages<Bytes> {
     let chunks = stream::try_unfold(body.into_data_stream(), async |mut body| {
         body.try_next().await.map(|bytes| Some((bytes?, body)))
@@ -44,20 +45,22 @@ pub(super) fn on_demand(body: Incoming) -> Messages<Bytes> {
     chunks.map_err(|error| Error::Other(Code::Cancelled, error.to_string())).boxed()
 }
 
-/// The unread frames of one connection, and the pace at which its socket is read.
+/// The state that limits the memory of one connection's unread HTTP/2 frames: the quotas that they
+/// are charged to, and whether the socket may be read.
 pub(super) struct Unread {
-    /// The memory for the frames, until a user has made a call.
+    /// The quota that frames are charged to until the connection makes an authenticated call.
     open_memory: Arc<Account>,
-    /// The memory for the frames, from the quota of the user that has made the latest call.
+    /// The quota that frames are charged to after an authenticated call: a part of the quota of the
+    /// user who made the latest one.
     user_memory: Mutex<Option<Arc<Account>>>,
     /// The number of bytes that may still be read before the other tasks get their turn.
     burst_left: AtomicUsize,
     pause_count: AtomicUsize,
-    /// The task that reads the socket, while it is paused.
+    /// The waker of the task that reads the socket, used to resume it when a `Pause` ends.
     reader: AtomicWaker,
 }
 
-/// Bytes of a call that wait in its queue.
+/// A piece of a request body that waits in a queue until its gRPC call reads it.
 struct Chunk {
     bytes: Bytes,
     _pause: Option<Pause>,
@@ -82,8 +85,9 @@ impl Unread {
         *self.user_memory.lock() = Some(memory);
     }
 
-    /// Returns the bytes of a request body from a queue, which a task fills as they arrive. They
-    /// end with `Error::TooManyRequests` if there is no room for more.
+    /// Spawns a task that queues the bytes of a request body as they arrive, and returns the stream
+    /// that reads this queue. The stream ends with `Error::TooManyRequests` if the queue would
+    /// exceed its memory quota.
     pub(super) fn queued(self: Arc<Unread>, body: Incoming) -> Messages<Bytes> {
         let (queue, mut chunks) = mpsc::unbounded_channel();
         tokio::spawn(async move {
@@ -111,8 +115,11 @@ impl Unread {
             .boxed()
     }
 
-    /// Copies frames of a call into one chunk, and charges its memory. A frame by itself would keep
-    /// all of the buffer into which it was read.
+    /// Copies `frames` into one chunk, and charges its memory to the gRPC call that `call`
+    /// identifies. A frame that is not copied would keep its entire read buffer alive.
+    ///
+    /// Over the quota, this fails if the connection has a user. Otherwise the chunk pauses the
+    /// reading of the socket until it is consumed.
     fn join(self: &Arc<Unread>, frames: Vec<Result<Bytes>>, call: impl Hash) -> Result<Chunk> {
         let bytes = frames.into_iter().collect::<Result<Vec<Bytes>>>()?.concat();
         let amount = UNREAD_CHUNK_BYTES + bytes.len();
@@ -130,12 +137,14 @@ impl Unread {
         Pause(self.clone())
     }
 
-    /// Returns `socket`, with its reads limited to the bursts and pauses of this connection.
+    /// Wraps `socket` so that it is read only in bursts of `READ_BURST_LEN` bytes, and not at all
+    /// while this connection is paused.
     pub(super) fn limit<S>(self: &Arc<Unread>, socket: S) -> Limited<S> {
         Limited { socket, unread: self.clone() }
     }
 
-    /// Runs the future that reads the socket, and begins a new burst whenever it is resumed.
+    /// Runs `serving`, the future that serves the connection, and lets it read another
+    /// `READ_BURST_LEN` bytes from the socket each time it is polled.
     pub(super) async fn run(&self, mut serving: Pin<&mut (dyn Future<Output = ()> + Send)>) {
         let resume = |context: &mut Context<'_>| {
             self.burst_left.store(READ_BURST_LEN, Relaxed);
@@ -152,15 +161,17 @@ impl Drop for Pause {
     }
 }
 
-/// Charges unread bytes to a call, which may take half of what the other calls of its `connection`
-/// leave. A connection always gets a little, however much other connections hold.
+/// Charges `bytes` of unread frames to a gRPC call's part of the quota `connection`. Fails if the
+/// call would hold more than the connection has left afterwards, except that a connection always
+/// gets `UNREAD_GRANTED_BYTES`, however much other connections hold.
 fn charge(connection: &Arc<Account>, call: impl Hash, bytes: usize) -> Result<Share> {
     let call = connection.child(call);
     let is_granted = connection.held() + bytes <= UNREAD_GRANTED_BYTES;
     if is_granted { Ok(call.charge(bytes)) } else { call.take(bytes) }
 }
 
-/// A socket that is read in bursts.
+/// A socket whose reads yield after each burst of `READ_BURST_LEN` bytes, and wait while the
+/// connection is paused. Writes are not limited.
 pub(super) struct Limited<S> {
     socket: S,
     unread: Arc<Unread>,
@@ -229,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_may_keep_a_little_unread_even_if_all_memory_is_taken() {
+    fn a_connection_gets_its_guaranteed_memory_for_unread_frames_even_if_the_quota_is_used_up() {
         let pool = Account::root(0);
         let connection = pool.child("connection");
         let held = Vec::from_iter(std::iter::from_fn(|| charge(&connection, "call", 1024).ok()));
@@ -262,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_never_runs_dry_gives_one_burst_each_time_its_task_is_resumed() {
+    fn a_socket_with_endless_input_is_read_for_only_one_burst_each_time_its_task_is_polled() {
         let unread = Unread::new(Account::root(0));
         let mut socket = unread.limit(tokio::io::repeat(0));
         for _ in 0..2 {

@@ -159,8 +159,8 @@ fn the_gateway_warns_before_its_certificates_expire() {
 }
 
 #[test]
-fn the_gateway_says_so_if_the_name_that_it_listens_on_is_on_loopback() {
-    if host::lacks("userns", "the_gateway_says_so_if_the_name_that_it_listens_on_is_on_loopback") {
+fn the_gateway_logs_a_notice_if_the_host_name_that_it_listens_on_resolves_to_loopback() {
+    if host::lacks("userns", "the_gateway_logs_a_notice_if_the_host_name") {
         return;
     }
     let script = "ip link set lo up; echo 127.0.1.1 db1 > hosts; mount --bind hosts /etc/hosts

@@ -7,7 +7,8 @@ use tests::{Cluster, CommandOutput, unique};
 use crate::access::{DENIED, USERS, log_in, run, token};
 use crate::server::{Server, kvetcd};
 
-/// Starts one node that was restored from an empty backup, as the import demands.
+/// Starts a one-node cluster that was restored from an empty backup. A restore raises its revision
+/// above etcd's, which the import requires.
 fn restored() -> Cluster {
     let mut cluster = Cluster::start(1);
     run(&cluster, "kvcli backup empty");
@@ -35,7 +36,8 @@ fn listed(client: &crate::client::Client) -> Vec<[Value; 3]> {
     records.as_array().into_iter().flatten().map(fields).collect()
 }
 
-/// Queues three clients for a lock, against the order of their keys. Their leases are 3, 2 and 1.
+/// Puts the keys of three clients that queue for the lock `app/lock`. They have the leases 3, 2 and
+/// 1, so the order of creation is the reverse of the order of the keys.
 fn queue_for_lock(etcd: &Server) {
     for lease in [3, 2, 1] {
         etcd.call("lease/grant", json!({"ID": lease, "TTL": 3600})).unwrap();
@@ -44,8 +46,8 @@ fn queue_for_lock(etcd: &Server) {
 }
 
 #[test]
-fn after_an_import_users_keep_their_leases_and_their_order_and_gain_no_others() {
-    if host::lacks("etcd", "after_an_import_users_keep_their_leases") {
+fn an_import_keeps_the_key_order_and_users_can_use_only_the_leases_of_keys_they_may_access() {
+    if host::lacks("etcd", "an_import_keeps_the_key_order") {
         return;
     }
     let cluster = restored();
@@ -75,7 +77,7 @@ fn after_an_import_users_keep_their_leases_and_their_order_and_gain_no_others() 
 }
 
 #[test]
-fn a_repeated_import_restores_the_order_of_keys_but_overwrites_others_only_with_merge() {
+fn a_repeated_import_restores_the_order_of_keys_but_needs_merge_if_the_cluster_has_other_data() {
     if host::lacks("etcd", "a_repeated_import_restores_the_order_of_keys") {
         return;
     }
@@ -109,8 +111,8 @@ fn a_repeated_import_restores_the_order_of_keys_but_overwrites_others_only_with_
 }
 
 #[test]
-fn an_import_compacts_the_revisions_of_etcd_and_a_repeat_leaves_equal_keys_alone() {
-    if host::lacks("etcd", "an_import_compacts_the_revisions_of_etcd") {
+fn an_import_compacts_the_history_past_etcds_revision_and_a_repeat_writes_only_missing_keys() {
+    if host::lacks("etcd", "an_import_compacts_the_history_past_etcds_revision") {
         return;
     }
     let cluster = Cluster::start(1);
@@ -148,7 +150,8 @@ fn after_an_import_the_leader_of_an_election_can_campaign_again_and_resign() {
     assert_eq!(listed(&gateway), listed(&etcd)[1..]);
 }
 
-/// The refusal shows that the import has logged in, and has read the revision of etcd.
+/// The cluster's revision is too low, so even an import with valid credentials is refused. Its
+/// advice to run `kvnode restore` shows that it has logged in and read etcd's revision.
 #[test]
 fn an_import_logs_in_with_tls_or_a_password_and_refuses_a_cluster_with_lower_revisions() {
     if host::lacks("etcd", "an_import_logs_in_with_tls_or_a_password") {
@@ -185,8 +188,8 @@ fn an_import_logs_in_with_tls_or_a_password_and_refuses_a_cluster_with_lower_rev
 }
 
 #[test]
-fn commands_that_are_given_a_snapshot_of_etcd_point_to_the_import() {
-    if host::lacks("etcd", "commands_that_are_given_a_snapshot_of_etcd_point_to_the_import") {
+fn commands_that_are_given_a_snapshot_of_etcd_explain_how_to_import_it() {
+    if host::lacks("etcd", "commands_that_are_given_a_snapshot_of_etcd_explain_how_to_import_it") {
         return;
     }
     let cluster = Cluster::start(1);

@@ -127,7 +127,8 @@ async fn a_flood_of_tiny_watch_requests_is_throttled_at_the_memory_quota_and_not
     assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
 }
 
-/// Begins a gRPC call whose requests the test sends by hand.
+/// Starts a gRPC call of the method `path`. Returns the future of its response, and the stream on
+/// which the test sends the request bytes.
 async fn begin(
     streams: &Streams,
     path: &str,
@@ -162,7 +163,7 @@ async fn the_longest_request_can_be_sent_without_waiting_for_a_window_update() {
 }
 
 #[tokio::test]
-async fn unread_frames_count_as_memory_and_end_their_call_at_the_quota() {
+async fn unread_frames_count_as_memory_and_a_call_that_exceeds_its_quota_gets_resource_exhausted() {
     const FLOOD_LEN: usize = 3 << 20;
     let (mut cluster, gateway) = start("--max-buffer-bytes 16MiB");
     gateway.put("k", "").unwrap();
@@ -188,7 +189,7 @@ async fn unread_frames_count_as_memory_and_end_their_call_at_the_quota() {
 }
 
 #[tokio::test]
-async fn the_gateway_goes_on_after_a_client_has_reset_its_stream_with_an_error() {
+async fn a_connection_is_still_served_after_a_client_has_reset_its_stream_with_an_error() {
     let (_cluster, gateway) = start("");
     let streams = Streams::open(&gateway).await;
     for _ in 0..10 {
@@ -203,7 +204,7 @@ async fn the_gateway_goes_on_after_a_client_has_reset_its_stream_with_an_error()
 }
 
 #[tokio::test]
-async fn bytes_after_the_only_request_of_a_call_take_no_memory() {
+async fn extra_bytes_after_the_only_request_of_a_grpc_call_are_dropped_and_use_no_memory() {
     let (_cluster, gateway) = start("");
     let streams = Streams::open(&gateway).await;
     let (response, mut requests) = begin(&streams, "grpc.health.v1.Health/Watch").await;
@@ -232,7 +233,7 @@ async fn a_stream_is_charged_for_a_queue_of_responses_only_if_it_has_several_wat
 }
 
 #[tokio::test]
-async fn the_events_of_many_watchers_on_one_stream_share_their_frames() {
+async fn the_events_of_many_watchers_on_one_stream_are_batched_into_few_http2_frames() {
     const WATCHER_COUNT: usize = 100;
     let (_cluster, gateway) = start("");
     let streams = Streams::open(&gateway).await;
@@ -291,7 +292,7 @@ fn an_unfinished_upload_is_charged_for_its_whole_buffer() {
 }
 
 #[tokio::test]
-async fn open_calls_do_not_keep_their_header_fields() {
+async fn open_calls_do_not_keep_unneeded_header_fields_in_memory() {
     const CALL_COUNT: u64 = 500;
     let (_cluster, gateway) = start("--client-timeout 1h");
     gateway.put("k", "").unwrap();
@@ -315,7 +316,7 @@ async fn open_calls_do_not_keep_their_header_fields() {
 }
 
 #[test]
-fn even_an_empty_store_reports_a_size() {
+fn the_status_of_an_empty_store_reports_a_nonzero_db_size() {
     let cluster = Cluster::start(1);
     let gateway = Server::gateway(&cluster, "");
     let status = || gateway.call("maintenance/status", json!({}));

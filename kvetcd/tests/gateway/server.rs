@@ -55,7 +55,8 @@ impl Server {
         Server::etcd_with(beside, &unique::loopback().to_string(), "")
     }
 
-    /// Starts a real etcd at `host`, with further arguments that override the usual ones.
+    /// Starts a real etcd at `host`, in the directory of the cluster `beside`. `args` are further
+    /// flags, which override the default ones.
     pub(crate) fn etcd_with(beside: &Cluster, host: &str, args: &str) -> Server {
         let mut command = Command::new("etcd");
         command.args(

@@ -206,10 +206,11 @@ fn watchers_that_resume_together_are_created_in_order_and_get_what_they_have_mis
     assert_eq!(stream.events()[0]["kv"]["mod_revision"], written);
 }
 
-/// `etcdctl make-mirror` copies each revision in one transaction, which may have 128 operations and
-/// no key twice.
+/// `etcdctl make-mirror` copies each revision in one transaction, which may have at most 128
+/// operations and no key twice. The test lets 600 keys expire at about the same time, and
+/// repeatedly creates a key again as soon as its lease has expired.
 #[test]
-fn each_revision_fits_into_a_transaction_of_etcd_despite_expiries_and_takeovers() {
+fn a_watched_revision_has_at_most_128_events_and_no_key_twice_even_when_leases_expire() {
     let (cluster, gateway) = start("");
     let clerk = cluster.clerk();
     tests::wait_until("the level has risen", tests::wait::WAIT_MAX, || {

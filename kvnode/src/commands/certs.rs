@@ -39,7 +39,7 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// What a certificate says about its owner.
 struct Subject {
-    /// The common name, which is also the name of the user.
+    /// The certificate's common name, which is also its owner's user name in the cluster.
     name: String,
     hosts: Vec<String>,
     purposes: Vec<ExtendedKeyUsagePurpose>,
@@ -47,7 +47,7 @@ struct Subject {
 }
 
 impl Subject {
-    /// Returns whom the certificate is for, in words.
+    /// Describes the certificate's owner for messages: its hosts, or its name if it has no hosts.
     fn description(&self) -> String {
         if self.hosts.is_empty() { self.name.clone() } else { self.distinct_hosts().join(", ") }
     }
@@ -156,8 +156,9 @@ fn init(dir: &Path, next: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Issues `FILE.crt` for the key in `FILE.key`, which is generated if it is missing, and prints the
-/// result. Returns the path of `FILE.pem`.
+/// Issues a certificate for `subject` and prints the result. `file` is the base name of its files,
+/// such as `node-n1`. The private key in `FILE.key` is generated if it is missing, and refused if
+/// it belongs to a revoked certificate. Returns the path of `FILE.pem`.
 fn create(args: &CertsArgs, file: &str, subject: &Subject) -> Result<String, Failure> {
     for host in &subject.hosts {
         tls::check_name(host).map_err(|error| Exit::Usage.with_message(error))?;
@@ -188,8 +189,9 @@ fn ca_key(dir: &Path) -> Result<KeyPair, Failure> {
     }
 }
 
-/// Writes a new certificate for `key` to `FILE.crt`, and to `FILE.pem` together with the key and
-/// all CAs. Returns the day on which it expires.
+/// Signs a new certificate for `key`, and writes it to `dir`, where `file` is the base name of its
+/// files: alone to `FILE.crt`, and with the key and all CAs to `FILE.pem`. Returns the day on which
+/// it expires.
 fn sign(
     dir: &Path,
     file: &str,

@@ -43,8 +43,8 @@ pub(crate) fn found(dir: Option<PathBuf>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the data directory of the node that the package runs on this machine. Fails unless there
-/// is exactly one.
+/// Returns the data directory of this machine's systemd service `kvnode@NAME`. Fails unless there
+/// is exactly one such service.
 fn dir_of_only_service() -> Result<PathBuf, Failure> {
     let dirs: Vec<String> = Service::all().iter().map(Service::data_dir).collect();
     let why = match &dirs[..] {

@@ -19,7 +19,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// little later than the operator does.
 const LEARN_MAX: Duration = Duration::from_secs(1);
 
-/// The advice that follows a refusal which a lagging member would give by mistake.
+/// The advice that is appended when a member refuses a join for a reason that may only mean that it
+/// has not yet applied the latest membership change.
 const IT_MAY_LAG: &str =
     "\nIf you have already done that, this member may be behind: give --join the leader's address";
 
@@ -76,7 +77,8 @@ pub(crate) fn invitation(
     }
 }
 
-/// Connects to the first address of a member that accepts. The error says what its name stands for.
+/// Connects to `member`, trying each IP address of its host name in turn. If all fail, the error
+/// lists these addresses, each with its failure.
 fn connect(member: &Address) -> anyhow::Result<TcpStream> {
     let mut errors = Vec::new();
     for socket in tls::look_up_all(member).map_err(anyhow::Error::msg)? {

@@ -1,9 +1,9 @@
-//! Decides which sockets a node listens on, and finds the addresses that others cannot use. The
-//! start and `kvnode config check` both ask here, so they cannot disagree.
+//! Decides which sockets a node listens on, and warns about addresses that others cannot use.
+//! `kvnode run` and `kvnode config check` both use this module, so they cannot disagree.
 //!
 //! Debian and Ubuntu map a machine's own name to 127.0.1.1, while all other machines know that name
 //! by its real address. A node that is to listen on such a name listens on all addresses instead,
-//! but only if it requires TLS, and unless its cluster is on this machine alone.
+//! provided that it requires TLS and that its cluster is not confined to this machine.
 
 use std::cell::OnceCell;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -16,23 +16,25 @@ use wire::address::Address;
 
 use crate::config::flags::{AddressArgs, Tuning};
 
-/// How long to wait for names that the node does not listen on. The name server of a member that is
-/// down may hang, and must not hold up the start.
+/// The timeout for DNS lookups of addresses that the node does not listen on, such as those of
+/// other members. The name server of a member that is down may hang, and must not delay the start.
 const LOOKUP_MAX: Duration = Duration::from_secs(1);
 
 /// The addresses of a node, and those of the other members.
 pub(crate) struct Addresses {
-    /// The node's settings, in which `listen_peer` defaults to its address as a member.
+    /// This node's address flags. `listen_peer` defaults to its address in the list of members.
     pub(crate) own: AddressArgs,
-    /// The names and peer addresses of the other members, as of the node's first start.
+    /// The names and peer addresses of the other members as of this node's first start, followed by
+    /// the addresses given with `--peer`.
     pub(crate) others: Vec<(String, Address)>,
-    /// The node's own address in that list of members.
+    /// This node's peer address in the list of members from its first start, if it is listed.
     listed: Option<Address>,
-    /// Whether the node has moved since its first start, so that the others may have, too.
+    /// Whether the peer address that this node announces differs from `listed`. If so, the
+    /// addresses of the other members may be out of date, too.
     has_moved: bool,
 }
 
-/// Whom a port serves. It is displayed as in the names of its flags.
+/// The kind of a listening port. It is displayed as in the flag `--listen-KIND`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub(crate) enum PortKind {
@@ -41,7 +43,7 @@ pub(crate) enum PortKind {
     Http,
 }
 
-/// The settings of one port.
+/// The listen address and the advertised address that are configured for one of a node's ports.
 #[derive(Clone, Copy)]
 pub(crate) struct PortSettings<'a> {
     pub(crate) kind: PortKind,
@@ -49,7 +51,7 @@ pub(crate) struct PortSettings<'a> {
     pub(crate) advertise: Option<&'a Address>,
 }
 
-/// Something that the operator should know about an address.
+/// A note or warning for the operator about a configured address.
 #[derive(Debug)]
 pub(crate) struct Remark {
     pub(crate) severity: Severity,
@@ -59,7 +61,7 @@ pub(crate) struct Remark {
 /// How serious a remark is. The mildest variant comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Severity {
-    /// The address works, but not in the obvious way.
+    /// The address works, but in a way that is worth a note, such as through port forwarding.
     Info,
     /// The address may be a mistake, or may be intended.
     Doubtful,
@@ -108,8 +110,8 @@ impl Addresses {
         self.own.advertise_peer.as_ref().or(self.own.listen_peer.as_ref())
     }
 
-    /// Returns whether others know this node by the host of `address`. Any other name on loopback
-    /// may be there on purpose.
+    /// Returns whether the host of `address` is this machine's host name, or this node's host in
+    /// the list of members. Any other name may resolve to loopback on purpose.
     fn is_own_name(&self, address: &Address) -> bool {
         let is_same_host = |listed: &Address| listed.host().eq_ignore_ascii_case(&address.host());
         is_host_name(address) || self.listed.as_ref().is_some_and(is_same_host)
@@ -130,7 +132,8 @@ impl Addresses {
 }
 
 impl PortSettings<'_> {
-    /// Returns the error for a `socket` that this machine does not have.
+    /// Returns the error message for a listen address that resolves to `socket`, whose IP address
+    /// this machine does not have.
     pub(crate) fn not_of_this_machine(&self, socket: SocketAddr) -> String {
         let PortSettings { kind, listen, .. } = self;
         let what = match listen.literal() {
@@ -145,7 +148,7 @@ impl PortSettings<'_> {
         )
     }
 
-    /// Returns the flags that the address to listen on may have come from.
+    /// Returns the names of the flags that may have set this listen address, for error messages.
     fn flags(&self) -> String {
         match self.kind {
             PortKind::Peer => "--cluster or --listen-peer".to_owned(),
@@ -154,28 +157,33 @@ impl PortSettings<'_> {
     }
 }
 
-/// Finds out what a node's addresses mean on this machine.
+/// Resolves a node's configured addresses on this machine, chooses the socket that each port
+/// listens on, and produces warnings about them.
 pub(crate) struct Planner<'a> {
     addresses: &'a Addresses,
     requires_tls: bool,
     tls_files: Option<tls::Files>,
-    /// Looked up at most once, and at a start only if an address turns out to be on loopback.
+    /// Where the other members are, looked up on first use. When a node starts, this is needed only
+    /// if one of its own addresses is on loopback.
     layout: OnceCell<Layout>,
 }
 
-/// The socket that a port is to listen on.
+/// The socket address that a port is to listen on, as chosen by `Planner::plan`.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     pub(crate) socket: SocketAddr,
-    /// The result of the lookup, which differs from `socket` if that stands for all addresses.
+    /// The address that the configured host resolves to. It differs from `socket` if the node is to
+    /// listen on all addresses instead.
     found: SocketAddr,
-    /// Whether another process has the port at another address.
+    /// Whether this plan is the fallback from all addresses to `found`, because another process
+    /// uses the same port number at another address.
     is_narrowed: bool,
 }
 
 impl Plan {
-    /// Returns the plan to fall back on if the port is in use at another address, for example by a
-    /// proxy that forwards to this node. Returns `None` if there is none.
+    /// Returns a fallback plan that listens only on the resolved address instead of on all
+    /// addresses. It is for a port that is in use at another address, for example by a proxy that
+    /// forwards to this node. Returns `None` if this plan already uses the resolved address.
     pub(crate) fn narrowed(&self) -> Option<Plan> {
         let narrowed = Plan { socket: self.found, found: self.found, is_narrowed: true };
         (self.socket != self.found).then_some(narrowed)
@@ -189,12 +197,12 @@ impl Plan {
     }
 }
 
-/// Where the other members are.
+/// Whether the other members run on this machine or elsewhere, according to DNS lookups.
 #[derive(Default)]
 struct Layout {
     /// The outcome of each member's lookup, in the order of `Addresses::others`.
     lookups: Vec<Lookup>,
-    /// The name of a member that is on another machine.
+    /// The name of the first member that is on another machine, or `None` if none is known to be.
     elsewhere: Option<String>,
     has_local: bool,
     has_unresolved: bool,
@@ -210,8 +218,9 @@ impl<'a> Planner<'a> {
         Planner { addresses, requires_tls, tls_files, layout: OnceCell::new() }
     }
 
-    /// Chooses the socket of a port. This machine may lack its address. Fails with a message if the
-    /// name cannot be resolved.
+    /// Resolves the listen address of `port`, and chooses the socket address to listen on. This
+    /// machine may not have that address, so binding can still fail. Fails with a message if the
+    /// host name cannot be resolved.
     pub(crate) fn plan(&self, port: PortSettings<'_>) -> Result<Plan, String> {
         let all = tls::look_up_all(port.listen).map_err(|error| {
             format!("cannot listen: {error}. Correct {}, or add the name to DNS", port.flags())
@@ -228,9 +237,11 @@ impl<'a> Planner<'a> {
         Ok(Plan { socket: (all_addresses(), found.port()).into(), found, is_narrowed: false })
     }
 
-    /// Returns whether other machines are meant to connect to a `name` that is on loopback here.
+    /// Returns whether other machines are meant to connect to `name`, a host name that resolves to
+    /// loopback here. `all` are the addresses that it resolves to.
+    ///
     /// The nodes of a cluster on one machine may use the same port at different loopback addresses,
-    /// so none of them may take it for all addresses.
+    /// so none of them may listen on all addresses.
     fn is_for_other_machines(&self, name: &Address, all: &[SocketAddr]) -> bool {
         let is_known_outside = is_host_name(name) || !all.iter().all(is_loopback);
         match self.layout() {
@@ -241,7 +252,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns what the operator should know about a port with this plan.
+    /// Returns the notes and warnings for the operator about `port`, if it listens as `plan` says.
     pub(crate) fn remarks(&self, port: PortSettings<'_>, plan: &Plan) -> Vec<Remark> {
         let advertised = port.advertise.and_then(|address| self.on_advertised(port, address, plan));
         let for_kind = match port.kind {
@@ -323,7 +334,8 @@ impl<'a> Planner<'a> {
         Some(Remark { severity: Severity::Doubtful, text })
     }
 
-    /// Returns a remark if the node does not listen for peers where the list of members says.
+    /// Returns a warning if connections to this node's address in the list of members would not
+    /// reach its peer port, and no `--advertise-peer` explains the difference.
     fn on_listed(&self, port: PortSettings<'_>, plan: &Plan) -> Option<Remark> {
         let is_other = |listed: &&Address| port.advertise.is_none() && *listed != port.listen;
         let listed = self.addresses.listed.as_ref().filter(is_other)?;
@@ -342,7 +354,8 @@ impl<'a> Planner<'a> {
         (!is_right).then_some(Remark { severity: Severity::Doubtful, text })
     }
 
-    /// Returns a remark if clients would refuse the node's certificate at its address for them.
+    /// Returns a warning if the node's certificate does not name the host that it announces to
+    /// clients, who would therefore refuse it.
     fn on_certificate(&self, port: PortSettings<'_>) -> Option<Remark> {
         let address = port.advertise.unwrap_or(port.listen);
         if means_loopback(address) || address.is_wildcard() {
@@ -357,8 +370,8 @@ impl<'a> Planner<'a> {
         (!node.is_for_host(&host)).then_some(Remark { severity: Severity::Doubtful, text })
     }
 
-    /// Returns the remark about an `address` such as 127.0.0.1 that is announced to others. It is
-    /// wrong only if a member is on another machine.
+    /// Returns a warning about announcing the loopback `address`, such as 127.0.0.1, to peers or
+    /// clients, if a member is on another machine. `flags` names the flags to correct.
     fn on_loopback(&self, kind: PortKind, address: &Address, flags: &str) -> Option<Remark> {
         let (severity, caller) = match kind {
             PortKind::Http => return None, // it is often meant for a local proxy or browser
@@ -375,7 +388,8 @@ impl<'a> Planner<'a> {
         Some(Remark { severity, text })
     }
 
-    /// Returns remarks about the addresses of the other members.
+    /// Returns warnings about other members whose addresses do not resolve, or resolve to loopback
+    /// although the cluster seems to span several machines.
     pub(crate) fn remarks_on_others(&self) -> Vec<Remark> {
         let others = &self.addresses.others;
         let own = self.addresses.announced_to_peers();
@@ -424,7 +438,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Looks up addresses side by side. The outcome is `None` for those that take over `LOOKUP_MAX`.
+/// Resolves `addresses` in parallel, and returns the outcomes in the same order. An outcome is
+/// `None` if its lookup takes longer than `LOOKUP_MAX`.
 fn look_up_briefly<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> Vec<Lookup> {
     let deadline = Instant::now() + LOOKUP_MAX;
     let (sender, received) = channel();
@@ -448,8 +463,9 @@ fn look_up_briefly<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> Vec<
     outcomes
 }
 
-/// Returns the address that stands for all addresses of this machine. It includes IPv6 if possible,
-/// because the names of the other members may not resolve yet.
+/// Returns the wildcard IP address for listening on all interfaces: `::` if that also accepts IPv4,
+/// and otherwise `0.0.0.0`. IPv6 is included even if no member is known to need it, because the
+/// names of the other members may not resolve yet.
 fn all_addresses() -> IpAddr {
     let is_dual_stack = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))
         .is_ok_and(|socket| getsockopt(&socket, sockopt::Ipv6V6Only) == Ok(false));
@@ -460,8 +476,8 @@ fn is_loopback(socket: &SocketAddr) -> bool {
     socket.ip().to_canonical().is_loopback()
 }
 
-/// Returns whether an address says by itself that it is on loopback, as 127.0.0.1 and
-/// `ip6-localhost` do.
+/// Returns whether `address` is explicitly a loopback address, without a lookup: an IP address such
+/// as 127.0.0.1, or a reserved name such as `localhost` or `ip6-localhost`.
 fn means_loopback(address: &Address) -> bool {
     let is_reserved = |label: &str| {
         matches!(

@@ -95,7 +95,7 @@ fn check_directory(dir: &Path, args: &FirstStartArgs) -> Result<Option<Identity>
 }
 
 /// Checks that the node could listen on its addresses, that the other members could connect, and
-/// that it would not be exposed without TLS. The node itself may use the ports.
+/// that it would not be exposed without TLS. A port that a running `kvnode` uses is not an error.
 fn check_addresses(
     addresses: &Addresses,
     planner: &Planner<'_>,

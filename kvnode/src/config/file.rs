@@ -25,7 +25,8 @@ pub(crate) struct ConfigFile {
     settings: BTreeMap<String, Setting>,
 }
 
-/// The arguments that a file gives to a flag.
+/// One setting of the configuration file, with its value converted to the arguments of the
+/// corresponding flag.
 type Setting = Entry<Vec<String>>;
 
 impl ConfigFile {
@@ -127,8 +128,8 @@ pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
     if is_list { format!("{key} = [{values}]") } else { format!("{key} = {values}") }
 }
 
-/// Parses the content of a configuration file into its settings. Fails with all errors and their
-/// places.
+/// Parses `bytes`, the content of the configuration file at `path`, into its settings by name.
+/// Fails with a message that lists all errors, and where in the file they are.
 fn parse(path: &Path, bytes: &[u8]) -> Result<BTreeMap<String, Setting>, String> {
     let flags = settings();
     settings_file::parse(path, bytes, |key, value, source| values(&flags, key, value, source))

@@ -547,7 +547,7 @@ fn without_void_variables(command: clap::Command) -> clap::Command {
 }
 
 impl AddressArgs {
-    /// Returns the settings of a node that only says where it listens for clients.
+    /// Returns address flags in which only `--listen-client` is set.
     pub(crate) fn for_clients(listen_client: Address) -> AddressArgs {
         AddressArgs {
             listen_client,

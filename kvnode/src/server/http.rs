@@ -44,7 +44,8 @@ use super::network::client_id;
 /// among users.
 const SCRAPE_WORK: usize = 256 * REQUEST_WORK;
 
-/// The cost of parsing or hashing a byte, as a multiple of the cost of reading it.
+/// The work that a user is charged for each byte of a request body that must be parsed or hashed,
+/// as a multiple of the work of reading it.
 const EXAMINED_BYTE_WORK: usize = 4;
 
 /// The action with which the server handles an HTTP request.
@@ -54,7 +55,8 @@ enum Task {
     /// Responds with the metrics. Holds the request's `Origin` header, if it has one.
     Scrape(Option<String>),
     Request(HttpRequestKind),
-    /// Makes a request once the node is up to date, and has seen that `position` exists.
+    /// Confirms with a linearizable read that the node is up to date and that the log has reached
+    /// `position`, and only then makes the request `then`.
     CatchUp {
         position: Index,
         then: HttpRequestKind,
@@ -252,7 +254,9 @@ impl Server {
         Some(task.unwrap_or_else(Task::Respond))
     }
 
-    /// Gives a complete write its session, and encodes it as a request to the node.
+    /// Assigns a write id to an HTTP write whose body has arrived, and returns the task that sends
+    /// `op` to the node. The id comes from the idempotency key, or else from a pooled session.
+    /// Fails with a 503 response if the node cannot identify the client's user yet.
     fn identify_write(
         &mut self,
         key: ConnectionKey,

@@ -111,9 +111,9 @@ pub(crate) const HTTP_WATCH_RETRY_MAX: Duration = Duration::from_secs(1);
 /// The longest time that one HTTP request waits for a lock. Proxies often give up after a minute.
 pub(crate) const HTTP_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The most sessions that a node keeps for later HTTP writes. More are in use only while more
-/// writes are pending at once. The pools of seven nodes leave half of the cluster's table to
-/// others.
+/// The maximum number of idle sessions that a node keeps for reuse by later HTTP writes. More exist
+/// only while more writes are pending at once. The pools of seven nodes fill less than half of the
+/// cluster's session table.
 pub(crate) const HTTP_IDLE_SESSIONS_MAX: usize = 4096;
 
 /// Longest `Idempotency-Key`, in bytes.

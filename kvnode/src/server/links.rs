@@ -40,9 +40,10 @@ pub(crate) struct Links {
 struct Peer {
     name: String,
     address: Address,
-    /// The one of its name's addresses that was dialled last.
+    /// The socket address that was dialled last, out of those that `address` resolves to.
     socket: Option<SocketAddr>,
-    /// Whether the last dial has failed, so that the next one tries another of these addresses.
+    /// Whether the last dial has failed, so that the next dial tries the next of the socket
+    /// addresses that `address` resolves to.
     tries_next: bool,
     links: PeerLinks,
     /// The outgoing connection to this peer for each kind of traffic, indexed by `Purpose::number`.
@@ -465,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_a_name_are_dialled_in_turn_until_one_answers() {
+    fn the_ip_addresses_of_a_peers_host_name_are_dialled_in_turn_until_one_answers() {
         let peer = NodeId(2);
         let now = Instant::now();
         let key = KeyData::from_ffi(1).into();

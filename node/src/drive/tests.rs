@@ -61,7 +61,8 @@ fn an_entry_is_acknowledged_only_after_its_save() {
     assert!(follower.disk.sync_is_held());
 }
 
-/// Returns a follower that has postponed the save of an entry for the next page of a list.
+/// Returns a follower that has postponed saving an entry, because it expects client 1 to ask for
+/// the next page of a list.
 fn postponing_follower() -> Member {
     let mut follower = Member::new();
     follower.disk.set_sync_us(20_000);
@@ -75,7 +76,7 @@ fn postponing_follower() -> Member {
 }
 
 #[test]
-fn a_postponed_save_is_made_when_its_own_list_ends() {
+fn a_save_postponed_for_a_list_is_made_when_that_list_ends_not_when_another_clients_does() {
     let mut follower = postponing_follower();
     let mut outbox = Acknowledgements { sent: Vec::new() };
     for (client, acknowledged) in [(2, &[][..]), (1, &[Index(3)])] {
@@ -97,7 +98,7 @@ fn a_postponed_save_has_a_deadline_at_which_the_node_wakes_up() {
 }
 
 #[test]
-fn a_new_term_is_never_postponed() {
+fn a_new_term_is_saved_at_once_even_while_saves_are_postponed() {
     let mut follower = postponing_follower();
     let (message, _) = append(Term(6), follower.node.raft().log().last(), 0, &[]);
     follower.node.peer_message(NodeId(3), message, &[]).expect("no entries");

@@ -13,7 +13,7 @@ use crate::requests::request_id::ClientId;
 use crate::state::members::tests::{announce, three};
 use crate::state::sessions::counting;
 
-/// The state of a cluster, and a replay that follows it from its last base.
+/// A cluster's state, and a replay that starts from a base of it and applies the same entries.
 struct Followed {
     state: State,
     bounds: Bounds,
@@ -63,7 +63,8 @@ impl Followed {
         self.replay.position()
     }
 
-    /// Returns the changes of the last entry under a prefix, each as its kind, key and new value.
+    /// Returns the last entry's changes under `prefix`, each formatted like `put key=value`, or
+    /// `None` if the replay does not know them.
     fn last_changes(&self, prefix: &str) -> Option<Vec<String>> {
         let range = EventsRead::watch(RangeRead::prefix(prefix), Index(0), 0);
         let shown = |change: wire::Change| {
@@ -74,7 +75,8 @@ impl Followed {
     }
 }
 
-/// Returns the file of a base that a node with this state serves.
+/// Returns the file of a base (a backup with the key history), as a node with `state` would send
+/// it.
 fn base_of(state: &mut State) -> Vec<u8> {
     let clock = ClusterClock::stopped(0, 0);
     let Reply::Backup(part) = Backups::default().base(state, ClientId(1), &clock) else {
@@ -88,7 +90,7 @@ fn base_of(state: &mut State) -> Vec<u8> {
 }
 
 #[test]
-fn a_replay_refuses_a_revert_because_of_a_delete_from_before_its_base() {
+fn a_replay_refuses_a_revert_like_the_cluster_if_the_key_was_deleted_before_the_base() {
     let mut followed = Followed::new(Bounds::default());
     let position = followed.write(&Op::put(b"k", b"old"));
     followed.write(&Op::delete(b"k"));
@@ -160,7 +162,7 @@ fn the_memory_of_a_replay_does_not_grow_with_the_number_of_entries() {
 }
 
 #[test]
-fn the_last_changes_are_those_of_one_entry_and_range() {
+fn a_replay_reports_only_the_changes_of_its_last_entry_within_the_requested_range() {
     let mut followed = Followed::new(Bounds::default());
     followed.write(&Op::put(b"a/1", b"v"));
     assert_eq!(followed.last_changes("a/").unwrap(), ["put a/1=v"]);
@@ -171,7 +173,7 @@ fn the_last_changes_are_those_of_one_entry_and_range() {
 }
 
 #[test]
-fn the_last_changes_are_known_while_the_history_is_turned_off() {
+fn a_replay_reports_the_changes_of_its_last_entry_even_if_the_key_history_is_turned_off() {
     let mut followed = Followed::new(Bounds::default());
     followed.write(&Op::put(b"k", b"old"));
     followed.write(&Op::History(HistoryOp::SetBudget { bytes: 0 }));
@@ -184,7 +186,7 @@ fn the_last_changes_are_known_while_the_history_is_turned_off() {
 }
 
 #[test]
-fn the_last_changes_are_known_during_and_after_a_compaction() {
+fn a_replay_reports_the_changes_of_an_entry_that_compacts_the_history_and_of_the_next() {
     let mut followed = Followed::new(Bounds::default());
     let Index(position) =
         followed.write(&Op::put_leased(b"k", b"v", NewLease::Ttl { ttl_ms: 500 }));
@@ -195,9 +197,9 @@ fn the_last_changes_are_known_during_and_after_a_compaction() {
     assert_eq!(followed.last_changes("").unwrap(), ["put k=new"]);
 }
 
-/// Only a cluster at the level of 0.3.0 has such entries.
+/// Only at the level of version 0.3.0 can one entry both expire a key and write it.
 #[test]
-fn the_last_changes_include_both_an_expiry_and_a_write_of_the_same_key() {
+fn a_replay_reports_both_changes_if_one_entry_expires_and_writes_the_same_key() {
     let mut followed = Followed::new(Bounds::default());
     assert_eq!(followed.replay.state().level().level, LEVEL_MIN);
     followed.write(&Op::put_leased(b"k", b"old", NewLease::Ttl { ttl_ms: 500 }));
@@ -207,7 +209,7 @@ fn the_last_changes_include_both_an_expiry_and_a_write_of_the_same_key() {
 }
 
 #[test]
-fn the_last_changes_of_a_large_delete_are_complete_or_else_unknown() {
+fn a_replay_reports_all_changes_of_a_large_delete_or_none_if_they_overflow_the_history() {
     const COUNT: usize = 3_000;
     let deleted = |history_bytes_max| {
         let mut followed = Followed::new(Bounds { history_bytes_max, ..Bounds::default() });

@@ -1,4 +1,4 @@
-//! Reads the log for archivers, which follow it as clients.
+//! Reads log entries for archivers (`kvarchive`), which fetch them as clients.
 //!
 //! An archiver that keeps up is served from memory. For those that are behind, a turn reads the
 //! disk once at most, and a pause follows. The pause is kept even if the node seems idle, because a
@@ -16,19 +16,21 @@ use crate::replica::Replica;
 /// What a node remembers of the archivers' requests. It does not tell the archivers apart.
 #[derive(Default)]
 pub(super) struct LogReaders {
-    /// The lowest index up to which a request has read in the present period.
+    /// The lowest log index at which a reply to an archiver has ended in the current period of
+    /// `LOG_READER_ACTIVE_US`, or `None` if no archiver has asked in it.
     lowest: Option<Index>,
-    /// The same for the period before, whose archivers may not have asked again yet.
+    /// The value of `lowest` in the previous period, whose archivers may not have asked again yet.
     lowest_before: Option<Index>,
     period_end_us: u64,
-    /// The end of the pause after the last disk read.
+    /// The time before which no further disk read is made for an archiver.
     pause_until_us: u64,
-    /// Whether this turn has used its one background read for an archiver.
+    /// Whether the disk was read for an archiver in this turn, which may happen only once.
     pub(super) has_read: bool,
 }
 
 impl LogReaders {
-    /// Returns the index after which an archiver is expected to ask for entries soon.
+    /// Returns the log index after which entries should stay in memory, because an archiver will
+    /// soon ask for them. Returns `None` if no archiver has asked recently.
     pub(super) fn kept_after(&mut self, now_us: u64) -> Option<Index> {
         self.advance_period(now_us);
         self.lowest.into_iter().chain(self.lowest_before).min()
@@ -48,9 +50,9 @@ impl LogReaders {
 }
 
 impl Replica {
-    /// Returns a page of the encoded entries after `after`, up to `last` at most. It is empty if
-    /// they are on disk, and the next read must wait. Returns `None` if this node no longer has the
-    /// first of them, or finds it damaged.
+    /// Returns the encoded entries after `after` and up to `last`, as many as fit into one reply.
+    /// The result is empty if they are only on disk and the next disk read is not due yet. Returns
+    /// `None` if this node no longer has the first of them, or finds it damaged.
     pub(crate) fn read_log(
         &mut self,
         after: Index,
@@ -75,8 +77,8 @@ impl Replica {
         Ok(Some(entries))
     }
 
-    /// Brings the entries from `first` on into memory, unless the pause after the last read still
-    /// lasts. Returns false if that entry is dropped or damaged.
+    /// Reads entries from `first` on into memory, unless they are there already or disk reads for
+    /// archivers must pause. Returns false only if entry `first` was compacted away or is damaged.
     fn load_if_due(&mut self, first: Index) -> Result<bool, StoreError> {
         if first < self.store.first_index() {
             return Ok(false);

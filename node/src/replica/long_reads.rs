@@ -1,4 +1,5 @@
-//! Lets a long read go on between the syncs of the log.
+//! Postpones saves of the log briefly, so that a read of many pages, such as a long list, is not
+//! slowed to one page per sync.
 //!
 //! A node answers nobody while it waits for a sync, and beside steady writers one sync follows the
 //! other. A client that asks for each page of a list when it has the previous one would then get
@@ -17,12 +18,15 @@ pub(crate) struct LongReads {
     expected_until_us: u64,
     /// The time at which the last save was finished.
     synced_us: u64,
-    /// The time until which the next save may be postponed.
+    /// The latest time until which the next save may be postponed, even if more pages are
+    /// requested.
     allowed_until_us: u64,
 }
 
 impl LongReads {
-    /// Notes that `client` was sent a page which needed no answer from a peer.
+    /// Notes that `client` was sent a page of a list that this node serves without asking its
+    /// peers. `has_next` says whether the list has more pages, so that saves should wait for the
+    /// next request.
     pub(crate) fn page_sent(&mut self, client: ClientId, has_next: bool, now_us: u64) {
         if has_next {
             // The clock stands still during a turn, also while that turn syncs.
@@ -33,13 +37,13 @@ impl LongReads {
         }
     }
 
-    /// Stops expecting a request for a further page.
+    /// Stops expecting a request for a further page, so that saves are not postponed for it.
     pub(crate) fn stop_waiting(&mut self) {
         self.expected_until_us = 0;
     }
 
-    /// Notes a save that began at `now_us`. Its sync does not count towards the wait for a request,
-    /// because the node could not have read one.
+    /// Notes a save that began at `now_us` and took `sync_us`. The wait for the next page request
+    /// is extended by that time, because the node could not read requests meanwhile.
     pub(super) fn saved(&mut self, sync_us: u64, now_us: u64) {
         if now_us < self.expected_until_us {
             self.expected_until_us += sync_us;

@@ -20,7 +20,8 @@ use crate::state::State;
 pub(crate) struct PeerReads {
     /// The time until which clients count as active.
     clients_until_us: u64,
-    /// The time from which the links to peers count as idle.
+    /// The time from which the links to peers count as idle: `LINK_IDLE_US` after the last request
+    /// of a client.
     link_idle_from_us: u64,
     /// The end of the pause after the last read.
     pause_until_us: u64,
@@ -83,8 +84,9 @@ impl Replica {
         self.peer_reads.owed_bytes = (self.peer_reads.owed_bytes + bytes).min(OWED_READ_BYTES_MAX);
     }
 
-    /// Returns whether snapshot transfers may fill the links to peers, because no client needs
-    /// them, or because nothing can be committed before the transfer ends.
+    /// Returns whether snapshot transfers may run without a rate limit. They may if no client is
+    /// using the cluster, or if nothing can be committed before a transfer ends, but never while a
+    /// receiver runs version 0.3.0.
     pub(super) fn may_fill_links(&self) -> bool {
         let is_idle = self.peer_reads.link_idle_from_us <= self.clock.now_us
             && self.raft.commit_index() == self.raft.log().last_index();

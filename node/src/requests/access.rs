@@ -251,8 +251,9 @@ impl<'a> Access<'a> {
         }
     }
 
-    /// Returns whether a lease has a chosen id, no owner, and a key that the user may write. In
-    /// etcd, the keys of several users can share a lease, and each of them can renew it.
+    /// Returns whether `lease` was imported (its id was chosen by a client, and it has no owner)
+    /// and has a key that `user` may write. As in etcd, the keys of several users can share such a
+    /// lease, and each of these users can renew it.
     fn shares_imported_lease(&self, user: &User, lease: LeaseId) -> bool {
         let leases = &self.state.keyspace.leases;
         let has_key_under = |prefix: &[u8]| {

@@ -96,8 +96,9 @@ impl Node {
         Some(&self.requests.callers.by_client.get(&client)?.credentials)
     }
 
-    /// Returns the name that a client's credentials prove, which is empty for an anonymous client.
-    /// Returns `None` if other nodes may know a name that this one has not heard of yet.
+    /// Returns the user name that a client's credentials prove, or `""` for an anonymous client.
+    /// Returns `None` if the client has not identified itself, or if its token is unknown here
+    /// while this node is behind, so that other nodes may know it.
     pub fn user_name(&self, client: ClientId) -> Option<&str> {
         let caller = self.requests.callers.by_client.get(&client)?;
         let is_anonymous = caller.credentials.token.is_none() || !self.is_behind();

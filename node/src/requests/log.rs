@@ -7,8 +7,8 @@ use wire::{LogPage, RejectedReason, Reply};
 use crate::node::Node;
 
 impl Node {
-    /// Returns a page of the applied entries after `after`, with the digest of the present state.
-    /// Fails if the disk fails.
+    /// Answers `Query::Log` with a page of the applied entries after `after`, and the digest of the
+    /// current state. If `after` is `None`, the page has no entries. Fails if the disk fails.
     pub(super) fn log_page(&mut self, after: Option<Index>) -> Result<Reply, StoreError> {
         let (applied, digest) = self.state.digest();
         let position = applied.index;

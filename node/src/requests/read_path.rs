@@ -360,10 +360,12 @@ impl Node {
     }
 }
 
-/// Returns whether another page follows `reply`, or `None` if `query` is no part of a list that a
-/// node can answer without its peers. Postponing a save would only delay the pages of other lists.
-/// Short pages do not count either, or a client could keep the writers waiting at no cost to
-/// itself.
+/// Returns whether another page follows `reply`, for a paged read in whose favour saves may be
+/// postponed. Returns `None` for any other query.
+///
+/// Only reads that a node answers without its peers qualify, because a postponed save would delay
+/// the others. Pages of changes with a size limit of the client's choice do not, or a client could
+/// keep the writers waiting at no cost to itself.
 fn has_next_local_page(query: &Query, reply: &Reply) -> Option<bool> {
     match (query, reply) {
         (Query::ScanNext { .. }, Reply::Range(page)) => Some(page.scan.is_some()),

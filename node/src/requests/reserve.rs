@@ -1,5 +1,6 @@
-//! The reserve of a full store: an eighth on top of its limit, for the writes that free memory or
-//! keep something alive.
+//! Decides which writes a store still accepts when its data has reached the memory limit. Writes
+//! that free memory, or that keep leases and locks working, may use a *reserve* of an eighth on top
+//! of that limit.
 
 use wire::Op;
 
@@ -8,33 +9,38 @@ use crate::limits::GRANTED_LOCK_BYTES;
 use crate::state::keyspace::Keyspace;
 use crate::state::keyspace::growth::{Growth, GrowthKind};
 
-/// The reserve as one user sees it.
+/// The inputs for deciding whether a user's write may use the reserve, the extra memory that a full
+/// store allows beyond its limit.
 pub(super) struct Reserve<'a> {
     pub(super) keyspace: &'a Keyspace,
     pub(super) account: &'a Account,
-    /// The limit of the data, in bytes.
+    /// The memory limit for the data, in bytes, without the reserve.
     pub(super) max: u64,
 }
 
-/// How much of the reserve a kind of write may use, in sixteenths.
+/// The limits on how much of the memory reserve one kind of write may use, for all users together
+/// and for each one, in sixteenths of the reserve.
 struct Part {
     of_all: u64,
-    /// The limit for the growth that one user has caused near the limit of the data. Ordinary
-    /// writes stop at 7.
+    /// The limit on how much one user may have grown the data since memory became short, in
+    /// sixteenths of the reserve. Ordinary writes are refused from 7 on.
     of_one_user: u64,
 }
 
-/// The part for new leases. The clients that have filled the store may go on asking for those,
-/// which must not block the writes that keep existing keys alive.
+/// The share of the reserve for granting leases. It is the smallest, because the clients that have
+/// filled the store may go on asking for leases, which must not block writes that keep existing
+/// keys alive.
 const GRANTS: Part = Part { of_all: 10, of_one_user: 8 };
-/// The part for locks, TTLs and counters. It leaves room for the transactions that empty the store.
+/// The share of the reserve for writes that add only locks, TTLs or digits of a counter. It leaves
+/// room for the transactions that empty the store.
 const OVERHEAD: Part = Part { of_all: 12, of_one_user: 8 };
-/// The part for transactions that free as much as they store. They take from it only if that
-/// estimate proves wrong.
+/// The share of the reserve for writes that are estimated to free as much as they store. They use
+/// up any of it only if that estimate proves wrong.
 const EXCHANGES: Part = Part { of_all: 16, of_one_user: 9 };
 
 impl Reserve<'_> {
-    /// Returns whether a full store accepts `op`, if proposed writes may add `pending_bytes`.
+    /// Returns whether a full store accepts `op`, whose estimated effect on memory is `growth`.
+    /// `pending_bytes` is what the proposed but unapplied writes may still take from the reserve.
     pub(super) fn admits(&self, op: &Op<'_>, growth: Growth, pending_bytes: u64) -> bool {
         let added_bytes = pending_bytes + growth.bytes_max;
         let is_granted_lock = matches!(op, Op::Lock(_))

@@ -108,7 +108,7 @@ fn only_a_node_that_may_be_behind_suspects_that_an_unknown_token_is_valid() {
 }
 
 #[test]
-fn a_node_that_is_behind_does_not_take_a_client_with_a_token_for_anonymous() {
+fn a_node_that_is_behind_does_not_report_a_client_with_an_unknown_token_as_anonymous() {
     let Member { mut node, .. } = Member::new();
     for (token, name) in [(None, Some("")), (Some(ADMIN_TOKEN), None)] {
         node.identify(CLIENT, Credentials { token, ..Credentials::default() }).unwrap();
@@ -117,7 +117,7 @@ fn a_node_that_is_behind_does_not_take_a_client_with_a_token_for_anonymous() {
 }
 
 #[test]
-fn a_leader_logs_an_expiry_before_a_write_and_more_of_them_among_many_writes() {
+fn a_leader_with_an_expired_lease_logs_one_expire_entry_for_every_32_written_keys() {
     let mut leader = Member::leader();
     leader.tick(1);
     let Member { mut node, .. } = leader;
@@ -133,7 +133,7 @@ fn a_leader_logs_an_expiry_before_a_write_and_more_of_them_among_many_writes() {
 }
 
 #[test]
-fn a_burst_of_expiries_is_logged_at_once_up_to_a_limit() {
+fn a_leader_logs_up_to_32_expire_entries_at_once_when_many_leases_are_due() {
     for (lease_count, entry_count) in [(1, 1), (1_000, 8), (10_000, 32)] {
         let mut leader = Member::leader();
         leader.tick(1);

@@ -40,7 +40,7 @@ pub(crate) struct Watches {
     claims: BTreeSet<(ClaimId, u64)>,
     /// The time at which each watch is answered, with its id.
     timers: BTreeSet<(u64, u64)>,
-    /// The watches of keys that have a change to report.
+    /// The ids of the watches whose keys have changed, but whose replies are still held back.
     delayed: BTreeSet<u64>,
     pub(crate) pauses: Pauses,
     by_client: BTreeSet<(ClientId, u64)>,
@@ -80,7 +80,7 @@ struct Watch {
     /// from which `Events` reads advances while its keys do not change.
     wanted: Query,
     is_changed: bool,
-    /// The earliest time at which a change is reported, unless the writers pause.
+    /// The earliest time at which this watch reports a change while writers keep the node busy.
     paced_us: u64,
     due_us: u64,
 }
@@ -237,14 +237,16 @@ impl Watches {
         self.first_due(now_us).is_some()
     }
 
-    /// Returns the id of a watch whose time is over, or for whose reply the writers have left time.
+    /// Returns the id of a watch to answer now: one whose timer has expired, or else a delayed one
+    /// if the writers pause long enough for all delayed replies.
     fn first_due(&self, now_us: u64) -> Option<u64> {
         let timer = self.timers.first().filter(|(due_us, _)| *due_us <= now_us);
         let released = || self.delayed.first().filter(|_| self.pauses.fit(self.delayed.len()));
         timer.map(|(_, id)| id).or_else(released).copied()
     }
 
-    /// Returns the time at which the delayed replies become due if the writers go on pausing.
+    /// Returns the time at which the delayed replies can be sent if no write arrives until then.
+    /// Returns `None` if there are no such replies, or if a write is under way.
     pub(crate) fn release_us(&self) -> Option<u64> {
         self.pauses.fit_at_us(self.delayed.len()).filter(|_| !self.delayed.is_empty())
     }
@@ -401,7 +403,8 @@ mod tests {
         assert_eq!(due(&mut watches, 200 + WATCH_PACE_US), [(2, 0)]);
     }
 
-    /// Returns 100 watches of one key, which changes after the writers have paused for `pause_us`.
+    /// Returns 100 watches of the same key range, in which a key has changed after the writers had
+    /// paused for `pause_us`.
     fn changed_after_a_pause(pause_us: u64) -> Watches {
         let mut watches = Watches::default();
         let mut history = History::default();
@@ -416,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_not_delayed_if_they_fit_into_the_pause_before_the_write() {
+    fn watches_are_answered_at_once_if_the_pause_before_the_write_was_long_enough_for_all() {
         let needed_us = 100 * crate::limits::WATCH_REPLY_US;
         assert!(needed_us < WATCH_PACE_US);
         assert_eq!(due(&mut changed_after_a_pause(needed_us), needed_us).len(), 100);

@@ -262,8 +262,9 @@ impl Node {
         None
     }
 
-    /// Stops a write for which this leader lacks the disk space. If it is about to hand over to a
-    /// node that has enough, the reason makes clients try again.
+    /// Refuses a write as busy if this leader or a majority lacks the disk space for it. If a
+    /// majority has space, the reason is `HandingOver`, so that the client retries at the next
+    /// leader.
     fn check_disk_space(&self, op: &DecodedOp<'_>) -> ControlFlow<Stop> {
         let replica = &self.replica;
         let majority_has_space = replica.raft.majority_has_space();
@@ -281,8 +282,9 @@ impl Node {
         }
     }
 
-    /// Stops a write for which this leader lacks the memory, and hands over if another member has
-    /// enough. Otherwise returns the bytes that the write may take from the reserve.
+    /// Refuses a write as busy if this leader lacks the memory for it, and hands the leadership
+    /// over if another member has enough. For an accepted write, returns how many bytes it may take
+    /// from the reserve (the extra memory of a full store), which is usually 0.
     fn check_memory(
         &mut self,
         account: &Account,

@@ -43,7 +43,8 @@ pub(crate) struct Cost {
     pub(crate) work: usize,
     /// The number of written keys if there are several, and otherwise 0.
     pub(crate) transaction_keys: usize,
-    /// The bytes that the write may take from the reserve of a full store.
+    /// The bytes that the write may take from the reserve: the extra memory that a full store
+    /// allows beyond its limit.
     pub(crate) reserve_bytes: u64,
 }
 

@@ -43,8 +43,9 @@ pub(crate) struct Keyspace {
     /// The log index and the cluster time (the clock by which leases expire) of the entry that is
     /// being applied.
     now: Moment,
-    /// Whether the cluster's level keeps expiries apart from writes, and lets only a single lease
-    /// exceed `ENDED_PER_ENTRY_MAX`. It is set at the start of each entry.
+    /// Whether the expiry rules of level 6 apply: keys never expire in an entry that may write
+    /// keys, and an entry exceeds `ENDED_PER_ENTRY_MAX` only if all its expired keys belong to one
+    /// lease. It is set at the start of each entry.
     pub(super) separates_expiries: bool,
     /// The number of keys that the entry's command has deleted so far.
     deleted: u64,

@@ -548,7 +548,7 @@ fn only_an_admin_may_import_a_lease_and_only_the_writers_of_its_keys_may_use_it(
 }
 
 #[test]
-fn an_imported_lease_with_another_users_key_can_be_renewed_but_not_even_revoked_in_a_race() {
+fn an_imported_lease_with_another_users_key_can_be_renewed_but_not_revoked_even_in_a_race() {
     let mut world = World::of_two_users();
     let lease = LeaseId(std::num::NonZeroU64::MAX);
     world.done(ADMIN, Op::Lease(LeaseOp::Import { lease, ttl_ms: 60_000 }));

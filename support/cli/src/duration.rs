@@ -2,8 +2,9 @@ use std::time::Duration;
 
 use humantime::DurationError;
 
-/// The most digits in a duration that consists of several numbers. humantime panics if fractions
-/// add a whole second to `u64::MAX` seconds, and writing that takes more digits.
+/// The maximum number of digits in a duration, unless it is a single integer with a unit. The limit
+/// avoids a panic in `humantime` when fractions add a whole second to `u64::MAX` seconds, which
+/// takes more digits to write.
 const DIGITS_MAX: usize = 15;
 
 /// Parses a duration such as `300ms` or `1h 30m`.

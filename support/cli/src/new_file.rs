@@ -1,4 +1,4 @@
-//! Writes a file so that it has its name only once it is complete and on disk.
+//! Writes a file under a temporary name, and renames it once it is complete and synced.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
-/// The number of bytes after which a file is synced while it is written. If a node uses the same
-/// disk, its syncs have to wait for them.
+/// How many bytes are written to a [`NewFile`] between syncs. A larger backlog would delay the
+/// syncs of a node on the same disk.
 const UNSYNCED_LEN_MAX: usize = 4 << 20;
 
-/// Why a [`NewFile`] cannot be made. The texts follow the name of the file.
+/// Why a [`NewFile`] cannot be created or finished. Each message is meant to be printed after the
+/// file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum NewFileError {
     #[error("exists, and is not a regular file")]
@@ -21,8 +22,8 @@ pub enum NewFileError {
     Io(#[from] io::Error),
 }
 
-/// A file that is being written under a temporary name, and that only this user can read. Dropping
-/// it deletes the file.
+/// A file that is being written under a temporary name, and that only its owner can read. Dropping
+/// it without calling [`NewFile::finish`] deletes the file.
 pub struct NewFile {
     temporary: NamedTempFile,
     path: PathBuf,
@@ -31,12 +32,12 @@ pub struct NewFile {
 }
 
 impl NewFile {
-    /// Begins the file `path`.
+    /// Creates a temporary file beside `path`, which [`NewFile::finish`] renames to `path`.
     ///
     /// # Errors
     ///
-    /// Fails if its directory cannot be written, or if the name is taken. With `may_replace`, a
-    /// regular file may have it.
+    /// Fails if the directory cannot be written, or if `path` exists. With `may_replace`, an
+    /// existing regular file is not an error.
     pub fn create(path: &Path, may_replace: bool) -> Result<NewFile, NewFileError> {
         match path.symlink_metadata() {
             Ok(present) if !present.is_file() => return Err(NewFileError::NotRegular),
@@ -53,11 +54,11 @@ impl NewFile {
         Ok(NewFile { temporary, path: path.to_owned(), may_replace, unsynced_len: 0 })
     }
 
-    /// Syncs the file, and renames it durably.
+    /// Syncs the file, renames it to its final path, and syncs the directory.
     ///
     /// # Errors
     ///
-    /// Fails if the disk fails, or if another file has taken the name meanwhile.
+    /// Fails on an I/O error, or if the path has been created meanwhile and may not be replaced.
     pub fn finish(self) -> Result<(), NewFileError> {
         self.temporary.as_file().sync_all()?;
         let renamed = match self.may_replace {

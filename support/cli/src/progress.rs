@@ -49,7 +49,7 @@ impl Progress {
         self.show(|time| bar(doing, done, total, time));
     }
 
-    /// Clears the progress line, and shows no further one.
+    /// Clears the progress line, and turns off all further progress output.
     pub fn hide(&mut self) {
         self.clear();
         self.shown = None;

@@ -22,7 +22,9 @@ impl Service {
         (is_own && Path::new(UNIT).exists()).then_some(service)
     }
 
-    /// Returns the services on this machine that have settings and have been started, by name.
+    /// Returns this machine's services that have a settings file in `/etc/kvnode` and a data
+    /// directory, sorted by name. A data directory that this user may not look up is assumed to
+    /// exist.
     pub fn all() -> Vec<Service> {
         let files = Path::new("/etc/kvnode").read_dir().into_iter().flatten().flatten();
         let names: BTreeSet<String> = files

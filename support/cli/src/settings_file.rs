@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
-/// The settings file of `kvcli` for all users of a machine.
+/// The path of `kvcli`'s system-wide settings file.
 const SYSTEM_FILE: &str = "/etc/kvcli.toml";
 
 /// The value of a setting in a file, with the number of its line.
@@ -16,7 +16,8 @@ pub struct Entry<T> {
     pub value: T,
 }
 
-/// Returns the only settings file that `kvcli` is to read, if `KVCLI_CONFIG` names one.
+/// Returns the path in `KVCLI_CONFIG`, which `kvcli` reads instead of its default settings files.
+/// Returns `None` if that variable is unset or empty.
 pub fn named_for_kvcli() -> Option<PathBuf> {
     variable("KVCLI_CONFIG")
 }
@@ -25,8 +26,8 @@ fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|text| !text.is_empty()).map(PathBuf::from)
 }
 
-/// Returns the settings files that `kvcli` reads unless one is named: those of the user and of the
-/// system, as far as they exist.
+/// Returns those of `kvcli`'s default settings files that exist: first the user's, then the
+/// system's. They apply unless a settings file is named explicitly.
 pub fn usual_for_kvcli() -> Vec<PathBuf> {
     let absolute = |name| variable(name).filter(|path| path.is_absolute());
     let dir = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
@@ -43,8 +44,8 @@ pub fn kvcli_has_any() -> bool {
     named_for_kvcli().map_or_else(|| !usual_for_kvcli().is_empty(), |path| path != *"/dev/null")
 }
 
-/// Parses the content of the file `path` into its settings. `convert` checks one setting, given its
-/// key, its value, and that value as it is written.
+/// Parses `bytes`, the content of the TOML file `path`, into settings by name. `convert` validates
+/// and converts one setting, given its name, its parsed value, and the value's source text.
 ///
 /// # Errors
 ///
@@ -109,7 +110,8 @@ fn entries<'a>(
     table.iter().flat_map(entry).collect()
 }
 
-/// Returns the key and the value of `line`, if missing quotes are its only error.
+/// Returns the key and the value of a TOML `line` that is invalid only because its value lacks
+/// quotes. Returns `None` for any other line.
 fn unquoted(line: &str) -> Option<(&str, &str)> {
     let (key, value) = line.split_once('=')?;
     let value = value.split('#').next().unwrap_or_default().trim();

@@ -4,10 +4,12 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
-/// Parses a timestamp, a date or a time of day. Without an offset it is local.
+/// Parses a timestamp, a date or a time of day, or returns `None` if `text` is none of these.
+/// Without a UTC offset, `text` is taken to be in the time zone of `now`.
 ///
 /// A time without a date is today's, or yesterday's if today's is more than twelve hours ahead. So
-/// a typo or a wrong time zone does not take a revert back by a day.
+/// a time slightly in the future, from a typo or a wrong time zone, does not make `kvcli revert` go
+/// back a whole day.
 pub fn parse_time(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);

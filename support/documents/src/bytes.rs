@@ -11,8 +11,8 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
     }
 }
 
-/// Returns the bytes of the field `name`, which is given either as text or in base 64 as
-/// `name_b64`.
+/// Decodes a key or value from a pair of JSON fields, of which exactly one must be present: `text`
+/// is the field called `name`, and `base64` the one with the suffix `_b64`.
 ///
 /// # Errors
 ///
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_canonical_base64_is_accepted() {
+    fn base64_with_a_bad_length_stray_characters_or_nonzero_trailing_bits_is_refused() {
         for text in ["Z", "Zh", "Zm9", "Zm9vY", "Zg!", "Zm 8", "Zg==Zg"] {
             assert_eq!(from_base64(text), None, "{text}");
         }

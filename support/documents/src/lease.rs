@@ -1,5 +1,5 @@
-//! The ids of leases. Those of etcd's clients exceed 2^53, so a parser that has only doubles, as in
-//! JavaScript or jq 1.6, rounds them unless they are strings.
+//! Lease ids in JSON. The ids that etcd's clients use can exceed 2^53, so they also appear as
+//! strings: JavaScript and jq 1.6 parse numbers as doubles, and would round them.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -8,7 +8,8 @@ use serde::de::{self, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use wire::LeaseId;
 
-/// The id of a lease in two fields: `lease` is a number, and `lease_id` a string.
+/// A lease's id in JSON output, given twice: as a number in `lease`, and as a string in `lease_id`
+/// for parsers that round large numbers.
 #[derive(Serialize)]
 pub struct LeaseFields {
     lease: NonZeroU64,
@@ -17,7 +18,7 @@ pub struct LeaseFields {
 }
 
 impl LeaseFields {
-    /// Leaves `lease_id` out.
+    /// Drops the string field `lease_id`, so that only the number `lease` is serialized.
     pub fn only_number(self) -> LeaseFields {
         LeaseFields { lease_id: None, ..self }
     }
@@ -35,8 +36,8 @@ impl fmt::Display for LeaseFields {
     }
 }
 
-/// The id of a lease in a request, which may be a number or a string. An untagged enum would do the
-/// same, but would first copy any other value into memory, however large it is.
+/// A lease's id in a JSON request, given as a number or a string. It is not an untagged enum,
+/// because serde would then buffer a value of the wrong type, however large, before rejecting it.
 pub(crate) struct GivenLease(pub(crate) LeaseId);
 
 impl<'de> Deserialize<'de> for GivenLease {
@@ -63,7 +64,7 @@ impl Visitor<'_> for IdVisitor {
     }
 }
 
-/// The answer to the grant of a lease.
+/// The JSON reply to a request that grants a lease.
 #[derive(Serialize)]
 pub struct Granted {
     /// The id of the new lease.

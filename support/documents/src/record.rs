@@ -1,4 +1,4 @@
-//! A key with its value.
+//! The JSON forms of a key with its value, with or without metadata.
 
 use serde::Serialize;
 

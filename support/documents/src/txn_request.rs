@@ -1,7 +1,7 @@
 //! Parses a transaction: `{"checks": [...], "writes": [...], "else": [...]}`.
 //!
-//! A node parses what any client sends. The form has no recursion and its lists are cut short, so
-//! time and memory grow only with the length of the input.
+//! Nodes run this parser on untrusted input. The format is not recursive, and excess list items are
+//! skipped, so time and memory grow only with the length of the input.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,10 +18,12 @@ use wire::{
 use crate::bytes;
 use crate::lease::GivenLease;
 
-/// The most bytes of a message of the JSON parser, which may quote any amount of the input.
+/// The length in bytes to which an error message of the JSON parser is shortened. Such a message
+/// may quote any amount of the input.
 const MESSAGE_LEN_MAX: usize = 300;
 
-/// A valid transaction, with what is needed to name the part of it that fails.
+/// A parsed and validated transaction, with the keys that are needed to report which check or write
+/// has failed.
 #[derive(Debug)]
 pub struct TxnRequest {
     pub op: OwnedOp,
@@ -35,9 +37,11 @@ pub struct TxnRequest {
 /// Why a document is not a valid transaction.
 #[derive(PartialEq, Eq, Debug)]
 pub enum TxnError {
-    /// The document has the wrong form. The message names the place.
+    /// The document is not valid JSON or does not describe a transaction. The message says why, and
+    /// where if it can.
     Malformed(String),
-    /// A node would reject the part at `place`, such as `writes[2]`.
+    /// The document is well-formed, but a node would reject it for `reason`. `place` names the
+    /// offending item, such as `writes[2]`.
     Rejected { place: String, reason: RejectedReason },
 }
 
@@ -91,7 +95,8 @@ struct CheckDocument {
 }
 
 impl CheckDocument {
-    /// Adds the check to a transaction, and returns its key.
+    /// Adds this check to `builder`, with `namespace` in front of its key. Returns the key without
+    /// the namespace.
     fn add_to(self, builder: &mut TxnBuilder, namespace: &[u8]) -> Result<Vec<u8>, TxnError> {
         let key = bytes("key", self.key, self.key_b64)?;
         let value = optional_bytes("value", self.value, self.value_b64)?;
@@ -114,7 +119,7 @@ impl CheckDocument {
     }
 }
 
-/// A write or a read. Which of its fields are allowed depends on `op`.
+/// A step of a transaction in JSON: a write or a read. Which fields are allowed depends on `op`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a write or a read, which is an object")]
 struct StepDocument {
@@ -144,7 +149,8 @@ enum Operation {
 }
 
 impl StepDocument {
-    /// Passes the step to `add`, and returns its key or prefix.
+    /// Converts this JSON step to a [`Step`] within `namespace`, and passes it to `add`. Returns
+    /// its key or prefix without the namespace.
     fn translate(
         self,
         namespace: &[u8],
@@ -187,7 +193,7 @@ impl StepDocument {
         self.prefix.is_some() || self.prefix_b64.is_some()
     }
 
-    /// Fails if a field does not belong to the operation.
+    /// Fails if the step has a field that its `op` does not allow, or two that exclude each other.
     fn check_fields(&self) -> Result<(), &'static str> {
         use Operation::{Append, Delete, Incr, Put, Scan};
         let op = self.op;
@@ -208,7 +214,8 @@ impl StepDocument {
     }
 }
 
-/// Returns the key or prefix in `field` as the cluster stores it.
+/// Returns `key` with `namespace` in front, as the cluster stores it. Fails if `key` is empty or
+/// the result is too long; the message calls it `field`, which is "key" or "prefix".
 fn stored(field: &str, namespace: &[u8], key: &[u8]) -> Result<Vec<u8>, String> {
     let stored = [namespace, key].concat();
     if key.is_empty() {
@@ -228,12 +235,13 @@ fn optional_bytes(
     (text.is_some() || base64.is_some()).then(|| bytes(name, text, base64)).transpose()
 }
 
-/// A list of which only the allowed items and one more are kept. An item of three bytes takes some
-/// two hundred when it is parsed.
+/// A JSON array of which at most `KEYS_MAX + 1` items are kept, enough to tell that it is too long.
+/// This bounds memory, since three bytes of input can become a parsed item of some two hundred.
 struct List<T>(Vec<T>);
 
 impl<T> List<T> {
-    /// Converts each item, and adds its place in the list `name` to an error.
+    /// Converts each item with `convert`. Fails if the list is too long or a conversion fails; the
+    /// error names the item as `name[index]`.
     fn map<U>(
         self,
         name: &str,
@@ -249,7 +257,8 @@ impl<T> List<T> {
 }
 
 impl List<StepDocument> {
-    /// Checks each step and passes it to `add`. Returns their keys and prefixes.
+    /// Validates each step of the list called `name`, and passes it to `add` with `namespace`
+    /// applied. Returns each step's key or prefix without the namespace.
     fn translate(
         self,
         name: &str,
@@ -360,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn both_lists_of_a_transaction_can_read_and_may_write_the_same_key() {
+    fn the_writes_and_else_lists_may_both_contain_reads_and_write_the_same_key() {
         let document = json!({
             "checks": [{"key": "a", "absent": true}],
             "writes": [
@@ -384,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_id_that_no_double_can_hold_comes_back_unchanged_as_a_string() {
+    fn a_lease_id_too_large_for_a_double_is_printed_as_a_string_and_parsed_back_unchanged() {
         let lease = LeaseId(((1 << 60) + 1).try_into().unwrap());
         let id = json!(crate::LeaseFields::from(lease))["lease_id"].take();
         assert_eq!(id, "1152921504606846977");
@@ -393,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_with_the_wrong_fields_is_named() {
+    fn a_step_with_the_wrong_fields_is_refused_with_its_list_and_index() {
         for (step, why) in [
             (json!({"op": "delete", "prefix": ""}), "the prefix is empty"),
             (json!({"op": "delete", "prefix": "a", "key": "a"}), "only scan and delete"),
@@ -409,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_a_node_would_reject_is_named() {
+    fn a_step_that_a_node_would_reject_is_refused_with_its_index_and_the_reason() {
         let delete = json!({"op": "delete", "key": "k"});
         let short_lived = json!({"op": "put", "key": "k", "value": "", "ttl_ms": 1});
         for (writes, place, reason) in [
@@ -423,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_or_long_garbage_gets_a_short_message_with_its_place() {
+    fn deeply_nested_or_very_long_invalid_json_gets_a_short_error_with_line_and_column() {
         for start in ["", r#"{"checks":"#, r#"{"writes":[{"lease":"#] {
             for rest in ["[".repeat(100_000), format!("\"{}\"", "é".repeat(100_000))] {
                 let message = message(&format!("{start}{rest}"));
@@ -433,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn the_excess_items_of_a_list_take_no_memory() {
+    fn parsing_an_overlong_list_keeps_only_one_item_beyond_the_limit() {
         let list: List<u8> = serde_json::from_str(&json!(vec![0; 5000]).to_string()).unwrap();
         assert_eq!(list.0.len(), KEYS_MAX + 1);
     }

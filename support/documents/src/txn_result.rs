@@ -10,25 +10,29 @@ use crate::Record;
 pub struct TxnResult<'a> {
     /// Whether all checks held, and the list `writes` has taken effect.
     committed: bool,
-    /// The check that did not hold, counted from 0. Unknown if there is an `else` list.
+    /// The index of the check that did not hold. `None` if all held, or if the transaction has an
+    /// `else` list, in which case the node does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_check: Option<u16>,
-    /// The impossible step in the list that the checks chose, counted from 0.
+    /// The index of the step that could not be executed, in `writes` or `else`, whichever the
+    /// checks selected.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_write: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'static str>,
     position: u64,
-    /// The records that each read has found.
+    /// The records that the transaction's reads found, in one list per read.
     #[serde(skip_serializing_if = "Option::is_none")]
     reads: Option<Vec<Vec<Record<'a>>>>,
-    /// Whether the transaction had reads whose results the history no longer has.
+    /// Whether the transaction executed reads whose results cannot be returned, because the key
+    /// history does not reach back to its position.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     reads_gone: bool,
 }
 
 impl<'a> TxnResult<'a> {
-    /// Describes a transaction's outcome. `reads` are the pages of its reply, if that has any.
+    /// Builds the JSON result from a transaction's outcome. `reads` has the result of each read
+    /// step, or is `None` if the reply carried no such results.
     pub fn new(written: &Written, reads: Option<&'a [RangePage]>) -> TxnResult<'a> {
         let mut result = TxnResult { position: written.position.0, ..TxnResult::default() };
         match written.outcome {
@@ -52,7 +56,7 @@ fn records_of(page: &RangePage) -> Vec<Record<'_>> {
     page.records.iter().map(|record| Record::new(record, false, None)).collect()
 }
 
-/// Says why a step of a transaction is impossible.
+/// Returns the message that tells a user why a step of a transaction could not be executed.
 pub fn explain(error: WriteError) -> &'static str {
     match error {
         WriteError::ValueTooLong => "the value would become too long",

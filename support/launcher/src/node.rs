@@ -90,8 +90,8 @@ impl Node {
         self.init_with(["--cluster", members])
     }
 
-    /// Returns the command `kvnode init` for a new member of a cluster that runs. `members` has
-    /// the addresses of one or more others, separated by commas.
+    /// Returns the command `kvnode init --join`, which prepares this node to join a running
+    /// cluster. `members` has the peer addresses of one or more members, separated by commas.
     pub fn join_command(&self, members: &str) -> Command {
         self.init_with(["--join", members])
     }

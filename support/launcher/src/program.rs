@@ -39,9 +39,9 @@ fn is_executable(path: &Path) -> bool {
     path.is_file() && access(path, AccessFlags::X_OK).is_ok()
 }
 
-/// Returns a command that does not inherit the variables of our programs, such as `KVCLI_TLS`,
-/// which are settings for other nodes and clients. For the same reason, a `kvcli` that it runs
-/// reads no settings file.
+/// Returns a command for `program` that does not inherit kvraft's environment variables, such as
+/// `KVCLI_TLS`, because they are meant for other nodes and clients. For the same reason, it tells
+/// `kvcli` to read no settings file.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {

@@ -65,8 +65,8 @@ impl<'a> Certificate<'a> {
         extension.flat_map(|names| &names.value.general_names)
     }
 
-    /// Whether the certificate has no names other than a common name, [`NODE_UNIT`] and its
-    /// [hosts](Certificate::hosts).
+    /// Whether the subject has nothing but common names and [`NODE_UNIT`], and all alternative
+    /// names are DNS names or IP addresses.
     pub fn has_only_plain_names(&self) -> bool {
         let subject = self.0.subject();
         let plain = subject.iter_common_name().count() + usize::from(self.is_marked_as_node());
@@ -101,7 +101,7 @@ impl<'a> Certificate<'a> {
             .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
     }
 
-    /// Whether a client may use the certificate.
+    /// Whether the certificate's extended key usage, if it has one, allows client authentication.
     pub fn is_for_clients(&self) -> bool {
         self.0
             .extended_key_usage()

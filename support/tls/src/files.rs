@@ -169,8 +169,8 @@ impl Client {
         expiry_warning(&files.cert, pem::parsed(&own.cert[0]).expiry_s())
     }
 
-    /// Returns the configuration for a client of HTTPS that does not use this crate's `Socket`. It
-    /// also allows TLS 1.2.
+    /// Returns a rustls configuration with this client's certificates, for an HTTPS library that
+    /// does not use this crate's `Socket`. It allows TLS 1.2 as well as 1.3.
     #[doc(hidden)]
     pub fn http_config(&self) -> ClientConfig {
         let loaded = &self.0.lock().unwrap_or_else(PoisonError::into_inner).loaded;
@@ -352,8 +352,8 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Returns a warning if the certificate in `file` expires soon or has expired. It is valid until
-/// `until_s`, in seconds since 1970.
+/// Returns a warning that names `file` if its certificate expires within 30 days, or has expired.
+/// `until_s` is the certificate's expiry, in seconds since 1970.
 pub fn expiry_warning(file: &Path, until_s: u64) -> Option<String> {
     let what = match until_s.checked_sub(UnixTime::now().as_secs()) {
         None => "has expired".to_owned(),

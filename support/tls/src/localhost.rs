@@ -1,4 +1,4 @@
-//! Lets a certificate for `localhost` stand for the addresses 127.0.0.1 and ::1.
+//! Accepts a server's certificate for `localhost` when the client dials 127.0.0.1 or ::1.
 //!
 //! A tunnel such as `kubectl port-forward` ends at those addresses, and 127.0.0.1 is where clients
 //! look by default. But certificates from other tools often list only names.
@@ -13,7 +13,8 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 const ADDRESSES: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
-/// A verifier that makes all checks of the one inside, but accepts one more name.
+/// A verifier of server certificates that delegates to the wrapped one, but also accepts a
+/// certificate for `localhost` from a server that was dialled as 127.0.0.1 or ::1.
 #[derive(Debug)]
 pub(crate) struct OrLocalhost(pub(crate) Arc<WebPkiServerVerifier>);
 

@@ -4,8 +4,8 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use wire::address::Address;
 
-/// Returns all socket addresses of the host, of which there is at least one. This can take seconds,
-/// unless the address is a [literal](Address::literal).
+/// Resolves `address` to all its socket addresses, of which there is at least one. This can block
+/// for seconds, unless the address is a [literal](Address::literal).
 ///
 /// # Errors
 /// Returns a message for the user if the lookup fails or finds no address.
@@ -20,7 +20,7 @@ pub fn look_up_all(address: &Address) -> Result<Vec<SocketAddr>, String> {
     }
 }
 
-/// Returns the first socket address of the host.
+/// Resolves `address`, and returns the first of its socket addresses.
 ///
 /// # Errors
 /// As for [`look_up_all`].

@@ -174,7 +174,8 @@ impl Trust {
     }
 }
 
-/// The certificates that revocation lists name, each by its issuer and serial number.
+/// A set of revoked certificates, collected from revocation lists. Each is identified by its issuer
+/// and serial number.
 #[derive(Default, Debug)]
 pub struct Revocations(BTreeSet<(Vec<u8>, Vec<u8>)>);
 
@@ -203,12 +204,14 @@ impl Revocations {
         Ok(())
     }
 
-    /// Whether these lists name a certificate of `ca` that the `others` do not name.
+    /// Whether this set has a revoked certificate that was issued by `ca` and is missing from
+    /// `others`.
     pub fn go_beyond(&self, others: &Revocations, ca: &Certificate<'_>) -> bool {
         self.0.difference(&others.0).any(|(issuer, _)| issuer == ca.0.subject().as_raw())
     }
 
-    /// Whether a list names this certificate, which is in DER.
+    /// Whether the DER-encoded certificate `der` is revoked. Returns `false` if it cannot be
+    /// parsed.
     pub fn contains(&self, der: &[u8]) -> bool {
         let is_listed = |Certificate(parsed)| {
             self.0.contains(&(parsed.issuer().as_raw().to_vec(), parsed.raw_serial().to_vec()))

@@ -95,7 +95,9 @@ fn exchange(server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     exchange_at("n1", server, client)
 }
 
-/// Like `exchange`, but the client takes the server for `host`.
+/// Lets a client dial the server under the name `host`, and exchange five bytes with it. A side
+/// that is `None` uses no TLS. Returns the text or error that the server received, then the
+/// client's.
 fn exchange_at(host: &str, server: Option<&Node>, client: Option<&Client>) -> [String; 2] {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -550,7 +552,7 @@ fn tls_over_small_socket_buffers_delivers_every_byte_exactly_once() {
 }
 
 #[test]
-fn a_certificate_for_localhost_is_valid_at_its_two_addresses_and_no_other() {
+fn a_certificate_for_localhost_is_accepted_at_the_ipv4_and_ipv6_loopback_address_but_no_other() {
     let ca = Ca::new();
     let client = client(&ca.file(), &ca.node("app"));
     let answer = |files: &Files, host| {

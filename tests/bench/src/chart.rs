@@ -1,5 +1,5 @@
-//! Draws the results as SVG. The pictures have no background, and their colours are readable on
-//! light and dark pages.
+//! Draws the benchmark's results as SVG charts. They have no background, and their colours are
+//! readable in both light and dark themes.
 
 use std::path::Path;
 
@@ -19,21 +19,22 @@ const COLOURS: [(Store, RGBColor); 4] = [
     (Store::Redis, RGBColor(205, 70, 110)),
 ];
 
-/// The width of a picture, in pixels like the following sizes.
+/// The width of each chart, in pixels.
 const WIDTH: u32 = 880;
-/// The height of a heading in the summary.
+/// The height of a heading in the summary chart, in pixels.
 const HEADING_HEIGHT: u32 = 40;
-/// The height of a group of bars with its title.
+/// The height of one measurement's bars together with their title, in pixels.
 const BARS_HEIGHT: u32 = 116;
-/// The distance from one bar to the next.
+/// The vertical distance from one bar to the next, in pixels.
 const BAR_STEP: i32 = 20;
-/// The distance of the bars from the left edge, which leaves space for the names of the stores.
+/// The distance of the bars from the left edge, in pixels. It leaves space for the stores' names.
 const BAR_LEFT: i32 = 160;
 const BAR_LEN_MAX: f64 = 190.0;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// Writes a bar chart of the rows that are in the README, in two columns.
+/// Writes the summary chart to `path`: bars for each measurement that the README shows, in two
+/// columns.
 pub(crate) fn draw_summary(rows: &[Row], path: &Path) -> Result<()> {
     let (rates, costs): (Vec<&Row>, Vec<&Row>) =
         rows.iter().filter(|row| row.in_readme).partition(|row| row.unit.more_is_better());

@@ -43,12 +43,12 @@ impl Store {
     }
 }
 
-/// What the servers of a cluster have used since their start.
+/// The processor time and disk writes that a cluster's servers have used since their start.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
     /// The processor time of all nodes and the gateway together.
     pub(crate) processor_seconds: f64,
-    /// The bytes that a node has written to its disk, on average.
+    /// The bytes written to disk per node, averaged over the running nodes.
     pub(crate) disk_bytes: f64,
 }
 
@@ -110,7 +110,8 @@ impl Cluster {
         self.run_at(self.entrance().await?, point, plan).await
     }
 
-    /// Runs a measurement whose clients connect to `address`.
+    /// Runs one measurement of throughput and latency, with clients that connect to `address`.
+    /// `point` describes the requests and clients, and `plan` says how long they run.
     pub(crate) async fn run_at(&self, address: &str, point: Point, plan: Plan) -> Result<Figures> {
         match self.store {
             Store::Kvraft => kvraft::run(address, point, plan).await,
@@ -119,8 +120,8 @@ impl Cluster {
         }
     }
 
-    /// Reads all keys of the data set, and returns how long that took. Fails unless there are
-    /// `key_count`.
+    /// Reads all keys that start with `KEY_PREFIX`, and returns how long that took. Fails unless
+    /// there are exactly `key_count` of them.
     pub(crate) async fn list(&self, key_count: u32) -> Result<Duration> {
         let address = self.entrance().await?.to_owned();
         let began = Instant::now();
@@ -136,7 +137,8 @@ impl Cluster {
         Ok(time)
     }
 
-    /// Returns the median time from a put until a watcher has its event, in milliseconds.
+    /// Measures the median time from sending a put until a watcher receives its event, in
+    /// milliseconds. `audience` gives the number of watchers and the rate of puts.
     pub(crate) async fn event_delay_ms(&self, audience: Audience, seconds: f64) -> Result<f64> {
         let address = self.entrance().await?;
         match self.store {
@@ -161,8 +163,8 @@ impl Cluster {
         &self.gateway.as_ref().unwrap_or(&self.nodes[number]).client_addr
     }
 
-    /// Returns the index of the leader, once all running nodes are ready. A missing follower would
-    /// make the leader look faster.
+    /// Waits until all running nodes are ready, and returns the leader's index in `nodes`.
+    /// Measuring while a follower is still starting would make the leader look faster.
     pub(crate) async fn leader(&self) -> Result<usize> {
         wait_for(async || {
             let mut leader = None;
@@ -197,15 +199,15 @@ impl Cluster {
         wait_in_steps(ATTEMPT_EVERY, get).await.with_context(|| format!("{name} does not serve"))
     }
 
-    /// Kills a follower, and returns its index.
+    /// Kills a follower, and returns its index in `nodes`.
     pub(crate) async fn kill_follower(&mut self) -> Result<usize> {
         let follower = (self.leader().await? + 1) % self.nodes.len();
         self.nodes[follower].kill()?;
         Ok(follower)
     }
 
-    /// Kills node `number` if it runs. Returns the time from its next start until it has answered a
-    /// get.
+    /// Restarts node `number`, killing it first if it runs. Returns the time from its start until
+    /// it has answered a get.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<Duration> {
         self.nodes[number].kill()?;
         let started = Instant::now();

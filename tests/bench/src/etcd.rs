@@ -66,8 +66,8 @@ pub(crate) async fn get(address: &str) -> Result<()> {
     request(&connect(address).await?, "KV/Range", RangeRequest::of(b"key")).await
 }
 
-/// Reads all keys of the data set in one request, as `etcdctl get --prefix` does. Returns their
-/// number.
+/// Reads all keys that start with `KEY_PREFIX` in one request, as `etcdctl get --prefix` does.
+/// Returns how many there are.
 pub(crate) async fn list(address: &str) -> Result<usize> {
     let range_end = wire::prefix_end(KEY_PREFIX).unwrap_or_default();
     let range = RangeRequest { key: KEY_PREFIX.into(), range_end };
@@ -121,7 +121,7 @@ async fn execute(channel: &Channel, operation: Operation, args: &RequestArgs<'_>
     Ok(())
 }
 
-/// A connection for watchers, or for their writer.
+/// A gRPC connection for the watch benchmark, which either watches the key or writes it.
 pub(crate) struct Client(Channel);
 
 impl watchers::Client for Client {
@@ -174,7 +174,8 @@ async fn request<R: Message + Default>(
     response.context("no message")
 }
 
-/// Begins a gRPC call. Returns its future response, and the stream for its requests.
+/// Begins a call of the gRPC `method`, such as `KV/Put`. Returns a future of the response, and the
+/// stream on which to send the request messages.
 async fn begin(
     channel: &Channel,
     method: &str,
@@ -192,7 +193,7 @@ fn encode(message: &impl Message) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The messages in the response to a gRPC call.
+/// A reader that splits the response body of a gRPC call into messages.
 struct Responses {
     body: h2::RecvStream,
     unread: BytesMut,
@@ -213,7 +214,8 @@ impl Responses {
         Ok(Some(R::decode(self.unread.split_to(len).freeze())?))
     }
 
-    /// Waits until `len` bytes are unread. Returns false if the body ends before that.
+    /// Reads from the body until the buffer `unread` holds at least `len` bytes. Returns false if
+    /// the body ends before that.
     async fn receive(&mut self, len: usize) -> Result<bool> {
         self.unread.reserve(len.saturating_sub(self.unread.len()));
         while self.unread.len() < len {

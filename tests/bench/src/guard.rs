@@ -21,7 +21,7 @@ use crate::report::in_repository;
 /// N`.
 const RECORD: &str = "tests/bench/instructions.txt";
 const REQUESTS: u32 = 64_000;
-/// The size of the key history. It is small enough to be filled under valgrind.
+/// The size limit of the key history, small enough that even a node under valgrind soon reaches it.
 const HISTORY_BYTES: u64 = 32 << 20;
 /// The largest accepted change from the recorded counts. It also applies downwards, because an
 /// improvement that is not recorded could be lost unnoticed.

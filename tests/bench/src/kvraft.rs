@@ -16,7 +16,7 @@ use crate::pipeline::{self, Connection, Protocol};
 use crate::point::{Operation, Point};
 use crate::watchers::{self, Delays, WATCHERS_PER_CONNECTION};
 
-/// How long a node may hold a watch without a change.
+/// How long a node may wait for a change before it answers a watch request without events.
 const WATCH_WAIT_MS: u32 = 30_000;
 
 pub(crate) async fn run(address: &str, point: Point, plan: Plan) -> Result<Figures> {
@@ -37,13 +37,13 @@ pub(crate) fn put(address: &str) -> Result<()> {
     write(address, &Op::put(b"key", b"value"))
 }
 
-/// Sets the size of the cluster's key history.
+/// Sets the size limit of the cluster's key history.
 pub(crate) fn limit_history(address: &str, bytes: u64) -> Result<()> {
     write(address, &Op::History(HistoryOp::SetBudget { bytes }))
 }
 
-/// Returns a number of `puts` after which a key history of `bytes` is full, and drops changes as it
-/// will from then on.
+/// Returns how many puts are needed to overfill a key history of `bytes`, so that it has begun to
+/// drop old changes. `puts` gives the number of keys and the length of the values.
 pub(crate) fn puts_to_fill_history(bytes: u64, puts: Point) -> u32 {
     let change_bytes = wire::HistoryStatus::change_bytes(&[0; KEY_LEN], &vec![0; puts.value_len]);
     puts.keys + (5 * bytes / 4 / change_bytes) as u32
@@ -70,7 +70,7 @@ fn ensure_written(reply: Reply) -> Result<()> {
     }
 }
 
-/// Reads all keys of the data set as `kvcli scan` does, and returns their number.
+/// Reads all keys that start with `KEY_PREFIX`, as `kvcli scan` does. Returns how many there are.
 pub(crate) fn list(address: &str) -> Result<usize> {
     let mut connection = connect(address)?;
     let mut next = Some(Query::scan(RangeRead::prefix(KEY_PREFIX), false));
@@ -194,7 +194,8 @@ impl Protocol for Session {
     }
 }
 
-/// A connection that is served by a task, for watchers and their writer.
+/// An asynchronous connection to a node for the watch benchmark, which either watches the key or
+/// writes it.
 pub(crate) struct Client {
     stream: tokio::net::TcpStream,
     input: FrameBuffer,
@@ -205,7 +206,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Returns the next reply with the id of its request. Sends the output before it waits.
+    /// Returns the next reply with the id of its request. If no reply is buffered, it first sends
+    /// the requests that are queued in `output`.
     async fn reply(&mut self) -> Result<(u64, Reply)> {
         loop {
             if let Some(frame) = self.input.next()? {

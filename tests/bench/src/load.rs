@@ -12,12 +12,13 @@ use tokio::task::JoinSet;
 
 use crate::point::Point;
 
-/// The beginning of all keys of a data set. Eight digits follow.
+/// The prefix of all keys that the load generator uses. Eight digits follow it.
 pub(crate) const KEY_PREFIX: &[u8] = b"key/";
 pub(crate) const KEY_LEN: usize = KEY_PREFIX.len() + 8;
 /// The time without any reply after which a run is aborted.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The longest warm-up. That of a short measurement takes a quarter of its length.
+/// The upper limit of the warm-up before a measurement. Below this limit, the warm-up takes a
+/// quarter as long as the measurement.
 const WARM_UP_MAX: Duration = Duration::from_secs(1);
 /// The number of distinct values. Each is a slice of the same random bytes, at its own offset.
 const VALUE_OFFSETS: usize = 4096;
@@ -81,7 +82,7 @@ pub(crate) struct Load {
     last_success: Cell<Instant>,
     stall: Cell<Duration>,
     successes: Cell<u64>,
-    /// The number of requests that have succeeded within `window`.
+    /// The number of requests that have succeeded during the measured period, `window`.
     done: Cell<u64>,
     errors: Cell<u64>,
 }

@@ -29,8 +29,8 @@ const FILL_BYTES_MAX: usize = 64 << 10;
 /// backlog would otherwise count as memory of the primary.
 const FILL_STEP_BYTES: usize = 8 << 20;
 const FILL_RETRIES: usize = 5;
-/// The length of a measurement of the steady state, as a multiple of `--seconds`. By default that
-/// is long enough for a snapshot, even through the gateway.
+/// How many times longer than `--seconds` a measurement of sustained puts takes. By default that is
+/// long enough for the leader to write a snapshot, even under the lower load through `kvetcd`.
 const SUSTAINED_FACTOR: f64 = 15.0;
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -374,7 +374,8 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// Makes as many puts as fill a key history of `bytes`. kvraft's is set to that size first.
+    /// Sends enough puts to fill a key history of `bytes`. For kvraft, it first limits the history
+    /// to that size, and afterwards checks that it is full. Other stores just get the same puts.
     async fn fill_history(&mut self, bytes: u64, puts: Point) -> Result<()> {
         if let Some(leader) = self.cluster.kvraft_leader().await? {
             kvraft::limit_history(leader, bytes)?;
@@ -383,7 +384,8 @@ impl Trial<'_, '_> {
         self.cluster.kvraft_leader().await?.map_or(Ok(()), kvraft::ensure_full_history)
     }
 
-    /// Measures the rate of `puts`, what each costs the servers, and the longest stall.
+    /// Measures sustained puts, and records their rate in `row`. Further rows get the processor
+    /// time and the disk writes per put, and the longest time in which no put succeeded.
     async fn sustain(&mut self, row: Row, puts: Point) -> Result<()> {
         let name = row.name.clone();
         let snapshot = self.snapshot_index().await?;
@@ -406,7 +408,7 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// Returns the last entry in the snapshot of kvraft's leader, or `None` for other stores.
+    /// Returns the log index of the kvraft leader's latest snapshot, or `None` for other stores.
     async fn snapshot_index(&self) -> Result<Option<u64>> {
         let status = self.cluster.kvraft_leader().await?.map(kvraft::status).transpose()?;
         Ok(status.map(|status| status.snapshot_index.0))
@@ -425,7 +427,8 @@ impl Trial<'_, '_> {
         Ok(())
     }
 
-    /// Returns how long it takes to read all of `key_count` keys while `writers` run.
+    /// Returns how long it takes to list all keys while the clients described by `writers` send
+    /// puts. Fails unless the list has `key_count` keys.
     async fn list_beside(&self, writers: Point, key_count: u32) -> Result<Duration> {
         let list = async {
             tokio::time::sleep(Duration::from_secs_f64(self.seconds / 4.0)).await;
@@ -440,7 +443,8 @@ impl Trial<'_, '_> {
         }
     }
 
-    /// Measures `writers` while all of `key_count` keys are read again and again.
+    /// Measures the puts of the clients described by `writers`, while another client lists all keys
+    /// again and again. Fails unless each list has `key_count` keys.
     async fn write_beside_lists(&self, writers: Point, key_count: u32) -> Result<Figures> {
         let lists = async {
             loop {
@@ -461,7 +465,8 @@ impl Trial<'_, '_> {
         Ok(figures)
     }
 
-    /// Runs one measurement for the usual time. `name` identifies it in remarks and errors.
+    /// Runs the load `point` for `self.seconds`, and returns its rate and latency without recording
+    /// them. `name` identifies the measurement in the report's notes and in errors.
     async fn measure(&mut self, name: &str, point: Point) -> Result<Figures> {
         probe::wait_for_idle_disk().await;
         let figures = self.cluster.run(point, Plan::Seconds(self.seconds)).await?;

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 const READ_LEN: usize = 256 << 10;
 
-/// Starts a relay to `target` that adds `round_trip` to each exchange, and returns its address. It
-/// does not limit the bandwidth, and runs until the process ends.
+/// Starts a relay to the address `target`, and returns the address on which it listens. The relay
+/// adds `round_trip` to each round trip, does not limit the bandwidth, and runs until the process
+/// ends.
 pub(crate) fn start(target: &str, round_trip: Duration) -> io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();
@@ -25,7 +26,7 @@ pub(crate) fn start(target: &str, round_trip: Duration) -> io::Result<String> {
     Ok(address)
 }
 
-/// Copies all bytes from `source` to `sink`, each `delay` after its arrival.
+/// Starts threads that copy all bytes from `source` to `sink`, holding each byte back for `delay`.
 fn forward(mut source: TcpStream, mut sink: TcpStream, delay: Duration) -> io::Result<()> {
     sink.set_nodelay(true)?;
     let (sender, arrived) = mpsc::channel();

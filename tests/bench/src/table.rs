@@ -106,7 +106,8 @@ pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
-    /// The row's place in the chart of growth, if it is drawn there.
+    /// The row's panel and x value in the charts of throughput against clients, value size, keys
+    /// and nodes, or `None` if the row is not drawn there.
     pub(crate) place: Option<ChartPlace>,
     pub(crate) samples: Vec<(Store, f64)>,
 }
@@ -165,9 +166,8 @@ pub(crate) fn table<'a>(
     if lines.is_empty() { lines } else { head(&names) + &lines }
 }
 
-/// Returns a sentence that counts the rows in which `ours` is worse than `theirs`, and a Markdown
-/// table of them. Redis is ahead in most rows, so for Redis there is no table, which would only
-/// repeat the others.
+/// Returns Markdown that says in how many rows the store `ours` is worse than `theirs`, with a
+/// table of those rows. The table is left out if `theirs` is Redis, which is ahead in most rows.
 pub(crate) fn losses(rows: &[Row], ours: Store, theirs: Store) -> String {
     let lines = Vec::from_iter(rows.iter().filter_map(|row| {
         Some(line(&row.name, [row.cell(ours), row.cell(theirs), row.loss(ours, theirs)?]))

@@ -14,9 +14,9 @@ use crate::process::wait_for;
 
 /// The key that is watched and written.
 pub(crate) const KEY: &[u8] = b"key";
-/// The number of watchers that share a connection, as those of one process do.
+/// The number of watchers that share one connection, like the watchers in one client process.
 pub(crate) const WATCHERS_PER_CONNECTION: usize = 10;
-/// The pause between the last watcher's start and the first put.
+/// The pause between starting the last watcher and sending the first put.
 const SETTLE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
@@ -25,7 +25,7 @@ pub(crate) struct Audience {
     pub(crate) puts_per_second: u32,
 }
 
-/// The connection of a store's client that either watches `KEY` or writes it.
+/// A connection to the store under test, which either watches `KEY` or writes it.
 pub(crate) trait Client: Sized + 'static {
     async fn connect(address: &str) -> Result<Self>;
     async fn put(&mut self, value: &[u8]) -> Result<()>;
@@ -34,14 +34,15 @@ pub(crate) trait Client: Sized + 'static {
     async fn watch(self, delays: Rc<Delays>) -> Result<impl Future<Output = Result<()>> + 'static>;
 }
 
-/// The delays of all events that have arrived.
+/// A histogram of the time from sending a put until a watcher receives its event.
 pub(crate) struct Delays {
     began: Instant,
     delays_us: RefCell<Histogram<u64>>,
 }
 
 impl Delays {
-    /// Records an event, given the value that its put has written.
+    /// Records the delay of an event that has just arrived. `value` is the event's value, which
+    /// holds the time at which its put was sent.
     pub(crate) fn received(&self, value: &[u8]) -> Result<()> {
         let sent_us = u64::from_le_bytes(value.try_into().context("an event of another put")?);
         Ok(self.delays_us.borrow_mut().record(self.now_us() - sent_us)?)
@@ -52,8 +53,8 @@ impl Delays {
     }
 }
 
-/// Writes the key at a steady rate for `seconds`, and returns the median delay of the events in
-/// milliseconds. Fails unless each watcher gets each event.
+/// Starts the watchers of `audience`, and writes `KEY` at a steady rate for `seconds`. Returns the
+/// median time from a put to its event, in milliseconds. Fails unless each watcher gets each event.
 pub(crate) async fn median_delay_ms<C: Client>(
     address: &str,
     audience: Audience,

@@ -1,5 +1,5 @@
-//! The life of a cluster under the Ansible playbook, by the commands of docs/operate/ansible.md and
-//! with the mistakes that operators make. Each step panics if the playbook does wrong.
+//! Tests the Ansible playbook by installing, changing and repairing a cluster with the commands of
+//! docs/operate/ansible.md, including mistakes that operators make. A failed check panics.
 
 use std::path::Path;
 
@@ -7,16 +7,18 @@ use tests::machine::{Machine, operate_md};
 use tests::site::{PLAYBOOK, Site};
 use tests::wait::{WAIT_MAX, wait_until};
 
-/// The option of the playbook for runs that are meant to give up.
+/// An `ansible-playbook` option that shortens the playbook's timeout, for runs that are expected to
+/// time out.
 const IMPATIENT: &str = "-e kvraft_timeout_seconds=10";
 
-/// The option of the playbook that changes a setting of all nodes.
+/// An `ansible-playbook` option that changes one setting, the log level, on all nodes.
 const NEW_SETTING: &str = "-e '{kvraft_settings: {log: debug}}'";
 
-/// A step in the life of the cluster. It leaves the cluster healthy, for the next step.
+/// One scenario of the playbook test. It must leave the cluster healthy for the next scenario.
 type Step = fn(&mut Site);
 
-/// Takes one cluster through all steps.
+/// Runs all scenarios of the playbook test in order, on one cluster. Returns true, or panics on a
+/// failure.
 pub(crate) fn life() -> bool {
     let mut site = Site::start(3);
     let steps: [(&str, Step); 13] = [
@@ -265,8 +267,9 @@ fn switch_to_the_tarball(site: &mut Site) {
     site.expect_no_change("");
 }
 
-/// Installs a cluster of the release in `old_programs` by hand, and lets the playbook take it over.
-/// Under writes, it then upgrades the cluster, rolls it back and upgrades it again.
+/// Tests upgrades with the playbook. Installs the release in `old_programs` by hand, and then lets
+/// the playbook upgrade that cluster, roll it back and upgrade it again while a client writes.
+/// Returns true, or panics on a failure.
 pub(crate) fn upgrade(old_programs: &Path) -> bool {
     let site = Site::start(3);
     for program in ["kvnode", "kvcli"] {
@@ -324,7 +327,8 @@ fn install_by_hand(site: &Site) {
     site.run("kvcli --endpoints 10.0.0.1 --tls certs/client-admin.pem wait --all");
 }
 
-/// Makes the package `name` of this `version`, from the files of ours after the commands `edit`.
+/// Builds a modified copy of our Debian package, with the file name `name` and the given `version`.
+/// `edit` has shell commands that change the unpacked files.
 fn repack(site: &Site, name: &str, edit: &str, version: &str) {
     site.run(&format!(
         "dpkg-deb --raw-extract kvraft_0.4.0_amd64.deb repacked
@@ -344,7 +348,7 @@ fn expect_no_data(site: &Site) {
     }
 }
 
-/// Returns how many nodes no longer run as the processes `before`.
+/// Returns how many nodes were restarted or stopped since `before`, their process ids, was taken.
 fn restart_count(site: &Site, before: &[u64]) -> usize {
     site.pids().iter().zip(before).filter(|(now, before)| now != before).count()
 }

@@ -1,13 +1,15 @@
-//! `chaos run` over SSH, on a cluster that the playbook has installed. Each step panics if chaos or
-//! the cluster does wrong.
+//! Tests `chaos run` over SSH, against a cluster that the Ansible playbook has installed. A failed
+//! check panics.
 
 use tests::site::Site;
 use tests::wait::{WAIT_MAX, wait_until};
 
-/// The beginning of every run's command.
+/// The `chaos run` command line, with the options that all runs here share.
 const RUN: &str = "chaos run --cluster certs/chaos.toml --yes";
 
-/// Injects faults for this many seconds, and then checks the checker and the deadlines.
+/// Lets `chaos run` inject faults for `seconds`, and expects it to pass. Then checks that it
+/// reports a violation with `--stale-reads`, and that the hosts undo their faults when `chaos` is
+/// killed. Returns true, or panics on a failure.
 pub(crate) fn run(seconds: u64, seed: u64) -> bool {
     let site = Site::start(3);
     site.follow("Set up a cluster");
@@ -37,7 +39,8 @@ pub(crate) fn run(seconds: u64, seed: u64) -> bool {
     true
 }
 
-/// Runs a command, and returns its exit code. Its output goes to the file `output`.
+/// Runs a command on the admin machine, and returns its exit code as text. Its output goes to the
+/// file `output`.
 fn finish(site: &Site, command: &str) -> String {
     site.run(&format!("set +e; {command} > output 2>&1; echo $?"))
 }

@@ -1,5 +1,6 @@
-//! One life of a cluster, from the package of the last release to the loss of all machines. The
-//! commands are those of docs/operate, and `chaos` checks the answers meanwhile.
+//! Tests the commands of docs/operate in sequence on one cluster: install the last release,
+//! upgrade, archive, replace a machine, renew certificates, and restore after losing all machines.
+//! During most steps, `chaos` sends requests and checks the replies.
 
 use std::path::Path;
 
@@ -17,14 +18,15 @@ const DEPLOYED: &str = include_str!("../../../docs/testing/deployed.md");
 const OLD: &str = "0.3.0";
 const NEW: &str = env!("CARGO_PKG_VERSION");
 
-/// The variables with which the archive's bucket on the admin machine is reached.
+/// The environment variables for access to the archive's S3 bucket, which the admin machine serves.
 const BUCKET: &str = "AWS_ACCESS_KEY_ID=archiver
 AWS_SECRET_ACCESS_KEY=the-secret-of-the-archiver
 AWS_REGION=eu-central-1
 AWS_ENDPOINT_URL=http://10.0.0.9:9000";
 const TARGET: &str = "s3://my-bucket/prod";
 
-/// Takes a cluster through its life. `packages` is the directory with the `.deb` of both versions.
+/// Runs all steps, from installing a cluster to restoring it. `packages` is the directory with the
+/// `.deb` files of the last release and of this version. Returns true, or panics on a failure.
 pub(crate) fn run(packages: &Path) -> bool {
     let mut site = Site::start(3);
     for version in [OLD, NEW] {
@@ -48,7 +50,7 @@ pub(crate) fn run(packages: &Path) -> bool {
     true
 }
 
-/// Where a command runs.
+/// The simulated machine on which a command runs.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
     Admin,
@@ -56,8 +58,9 @@ enum Place {
     Node(usize),
 }
 
-/// Runs commands of a page at `place`, or wherever a comment such as `# on n2` sends them. A
-/// comment on a line of its own applies to the lines below it.
+/// Runs shell commands from a documentation page on the machine `place`, unless a comment such as
+/// `# on n2` names another machine. Such a comment applies to its own line or, if it stands alone,
+/// to the lines below it.
 fn follow(site: &Site, mut place: Place, commands: &str) {
     let mut lines = Vec::new();
     for line in commands.lines() {
@@ -79,7 +82,8 @@ fn follow(site: &Site, mut place: Place, commands: &str) {
     }
 }
 
-/// Copies files from the admin machine into `/srv` on the machine of a node.
+/// Copies `files`, separated by spaces, from the admin machine into `/srv` on the machine of node
+/// `number`.
 fn copy_to(site: &Site, number: usize, files: &str) {
     site.run(&format!("tar --create {files} | ssh db{number} sudo tar --extract --directory /srv"));
 }
@@ -88,8 +92,8 @@ fn package(version: &str) -> String {
     format!("kvraft_{version}_amd64.deb")
 }
 
-/// Makes the package of `version` the only one on the machine of a node, and lets `apt` install it
-/// without a network or questions.
+/// Copies the Debian package of `version` to the machine of node `number`, and deletes other kvraft
+/// packages in its `/srv`. Also configures `apt` there to work without a network or questions.
 fn copy_package(site: &Site, number: usize, version: &str) {
     site.hosts[number - 1].run(
         "rm -rf /srv/kvraft_*.deb /var/lib/apt/lists/*
@@ -121,7 +125,8 @@ fn install(site: &Site) {
     site.run(&format!("cat > certs/chaos.toml <<END\n{file}END"));
 }
 
-/// Installs the package on a bare machine, and starts its node without data.
+/// Installs the package of `version` on the fresh machine of node `number`, and starts that node
+/// without data.
 fn set_up_machine(site: &Site, number: usize, version: &str) {
     let [once, on_each, ..] = blocks_under(INSTALL, "Set up the cluster")[..] else {
         panic!("too few blocks")
@@ -138,7 +143,8 @@ fn expect_version(site: &Site, version: &str) {
     assert_eq!(site.run(&format!("kvcli status -o json | jq -r {filter}")), version);
 }
 
-/// Takes a step while `chaos` sends requests, and checks its verdict.
+/// Prints `name`, and runs `action` while `chaos` sends requests without injecting faults. Panics
+/// unless `chaos` passes.
 fn step(site: &mut Site, name: &str, action: fn(&mut Site)) {
     println!("  {name}");
     site.run(
@@ -188,7 +194,8 @@ fn unpin(site: &mut Site) {
     wait_until("the level rises", WAIT_MAX, || level(site) == wire::LEVEL_MAX.to_string());
 }
 
-/// Returns the beginning of a script that reads the archive.
+/// Returns shell commands that export the S3 bucket's variables, and set `$target` to the archive's
+/// URL.
 fn with_bucket() -> String {
     format!("export {}; target={TARGET}", BUCKET.replace('\n', " "))
 }
@@ -203,7 +210,8 @@ fn start_the_archive(site: &mut Site) {
     start_the_archiver(site);
 }
 
-/// Starts an archiver beside n1, and waits until it has saved this cluster.
+/// Starts the `kvarchive` service on n1's machine, and waits until `kvarchive status` succeeds for
+/// the current cluster.
 fn start_the_archiver(site: &mut Site) {
     copy_to(site, 1, "archive.pub certs/client-admin.pem");
     let commands = blocks_under(BACKUP, "Start the archive")[1]
@@ -220,7 +228,7 @@ fn run_chaos(site: &Site) {
     print_verdict(&site.run(&blocks_under(DEPLOYED, "Get a verdict").concat()));
 }
 
-/// Switches off the machines from `first` on, for good.
+/// Destroys the machines of the nodes `first` to 3, counted from 1, with all their data.
 fn lose_machines(site: &mut Site, first: usize) {
     site.hosts.truncate(first - 1);
     for number in first..=3 {
@@ -228,7 +236,8 @@ fn lose_machines(site: &mut Site, first: usize) {
     }
 }
 
-/// Boots a bare machine in place of the first that was lost.
+/// Boots a fresh machine with the name and address of the lowest-numbered machine that was
+/// destroyed.
 fn boot_machine(site: &mut Site) {
     site.add_host();
     // Its network card has another hardware address.

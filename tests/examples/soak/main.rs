@@ -103,7 +103,7 @@ fn main() -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Prepares three nodes with their default settings.
+/// Prepares a cluster of three nodes with default settings, without starting it.
 fn prepared_cluster() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args.clear();

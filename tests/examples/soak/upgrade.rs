@@ -74,7 +74,7 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     true
 }
 
-/// Starts a cluster with the programs of one version.
+/// Founds and starts a cluster without users, whose nodes all run the `kvnode` of `version`.
 fn found_without_users(version: &Version) -> Cluster {
     let mut cluster = Cluster::prepare(NODES);
     println!("after a failure, the nodes' files and logs stay in {}", cluster.path().display());
@@ -88,7 +88,8 @@ fn found_without_users(version: &Version) -> Cluster {
     cluster
 }
 
-/// Starts a cluster with the programs of one version, and gives it the users `root` and `app`.
+/// Founds and starts a cluster of `version`, with the administrator `root` and the user `app`, who
+/// may write below `app/`.
 fn found(version: &Version) -> Cluster {
     let cluster = found_without_users(version);
     let root = Kvcli::new(version, &cluster, "root");

@@ -101,12 +101,14 @@ encoded! {
         /// Reads applied entries of the log. It is a linearizable read. The reply is `Log`, or
         /// `PositionGone` if this node no longer has the first of them.
         Log {
-            /// The log index after which entries are wanted. `None`: no entries are wanted.
+            /// The log index after which entries are wanted, or `None` to get only the node's
+            /// position, digest and time.
             after: Option<Index>,
         } = 14,
     }
 
-    /// Consecutive entries of the log, and the state of the node that has read them.
+    /// The reply to `Query::Log`: consecutive log entries, with the answering node's position,
+    /// digest and wall time.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct LogPage {
         /// The log index of the last entry that the node has applied.
@@ -116,8 +118,8 @@ encoded! {
         /// The present wall time in milliseconds since 1970, or `None` while no majority of the
         /// members' clocks agrees on it.
         pub wall_ms: Option<u64>,
-        /// Whole entries, each with its header. They may end before `position`, and there may be
-        /// none while the node spares its disk.
+        /// The encoded entries, each with its header. They may end before `position`, and there may
+        /// be none if the node must pause before it reads its disk again.
         pub entries: Vec<u8>,
     }
 
@@ -166,7 +168,8 @@ impl Query {
         Query::Range { stale, view: false, read }
     }
 
-    /// Returns the read of a later page of a range, as [`RangeRead::after`] has made it.
+    /// Returns the query for the second or a later page of a range read. `rest` is the remainder of
+    /// the range, from [`RangeRead::after`].
     ///
     /// The first page has fixed the log position, and every node that has applied it has the same
     /// keys there. So even a linearizable list reads its later pages as stale ones, which wait for

@@ -136,8 +136,9 @@ impl EventsRead {
         EventsRead { since: Some(page.position), cursor: page.cursor, ..self }
     }
 
-    /// Returns the request for the page after `page` in a list that ends at the `revision` of its
-    /// first page. That end is fixed, so any node can answer without asking its peers.
+    /// Returns the request for the page after `page`, when listing changes up to the `revision` of
+    /// the first page. That end is fixed, so any node can answer without asking its peers. If
+    /// `page` made no progress, the request is a linearizable read instead.
     #[doc(hidden)]
     pub fn later_page(self, page: &EventsPage) -> EventsRead {
         // A node that had nothing new is behind. A linearizable read waits until it has caught up.

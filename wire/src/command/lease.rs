@@ -82,8 +82,9 @@ encoded! {
             /// cluster has a leader counts.
             ttl_ms: u64,
         } = 4,
-        /// Grants a lease like `GrantAs`, but without an owner, so that any user who may write all
-        /// its keys can use it. It needs an admin of all keys, and level 6.
+        /// Grants a lease with a chosen id like `GrantAs`, but without an owner, so that any user
+        /// who may write all its keys can use it. Only an admin of all keys may do this, and only
+        /// from cluster level 6 on.
         Import {
             /// The lease's id: 2^56 or more.
             lease: LeaseId,

@@ -7,8 +7,8 @@ use crate::codec::Version;
 /// use. Lower numbers belong to builds from before the first release.
 pub const LEVEL_MIN: u16 = 5;
 
-/// The level of version 0.4.0. From here on, keys never expire at the position of a write, and
-/// leases can be imported.
+/// The cluster level that version 0.4.0 introduced. From this level on, keys never expire in a log
+/// entry that may write keys, and leases can be imported.
 pub const LEVEL_0_4: u16 = 6;
 
 /// The highest cluster feature level that this program supports. A release gets a new one if it

@@ -8,8 +8,8 @@ use crate::codec::Field;
 use crate::limits::KEYS_MAX;
 use crate::{Compare, Condition, Op, OwnedOp, RejectedReason, Step, Write};
 
-/// Collects the checks and writes of a [`Txn`](crate::Txn). It copies keys and values, so they need
-/// not outlive it.
+/// Collects the checks and writes of a [`Txn`](crate::Txn). The builder copies keys and values, so
+/// the caller need not keep them.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct TxnBuilder {
     checks: EncodedList,
@@ -43,7 +43,7 @@ impl TxnBuilder {
         self.then(&Step::Write { key, write });
     }
 
-    /// Adds any step to those that are taken if all checks hold.
+    /// Adds a step of any kind to the branch that runs if all checks hold.
     #[doc(hidden)]
     pub fn then(&mut self, step: &Step<'_>) {
         self.writes.push(step);

@@ -1,5 +1,5 @@
-//! The fuzz targets of `tests/fuzz` as properties: any bytes, damaged messages, and streams cut
-//! into reads anywhere.
+//! Runs the checks of the fuzz targets in `tests/fuzz` as property tests, on random bytes, damaged
+//! messages, and streams that are split into reads at random places.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

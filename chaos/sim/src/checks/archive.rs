@@ -1,4 +1,5 @@
-//! Judges the pages of the log that nodes send to archivers, and the replays of bases.
+//! Checks the log entries that nodes send to archivers, and that replaying these entries on a base
+//! (a full copy of the state) reproduces the cluster's state.
 
 use fastrand::Rng;
 use node::{Bounds, NodeError, Replay, State, Survivor};
@@ -13,14 +14,14 @@ use crate::report::ArchiveCounts;
 use crate::report::failure::must;
 use crate::report::words::{instead, shown};
 
-/// The state at one position, with the key history.
+/// A full copy of the state at one position, including the key history, as an archiver has read it.
 pub(crate) struct Base {
     pub(crate) position: Index,
     pub(crate) time_ms: u64,
     pub(crate) records: Vec<u8>,
 }
 
-/// Splits the entries of a page of the log.
+/// Splits the concatenated entries of a `LogPage` into single encoded entries.
 pub(crate) fn split(mut entries: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         if entries.is_empty() {
@@ -33,7 +34,9 @@ pub(crate) fn split(mut entries: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Checks a node's reply to a request for the entries after `after`.
+/// Checks a node's reply to a request for the log entries after `after`. The entries and the digest
+/// must match the ledger, and the node may answer `PositionGone` only if it cannot read the
+/// entries.
 pub(crate) fn check_page(node: &Process, after: Option<Index>, reply: &Reply, ledger: &Ledger) {
     let id = node.raft().id();
     match reply {
@@ -68,7 +71,8 @@ pub(crate) fn check_page(node: &Process, after: Option<Index>, reply: &Reply, le
     }
 }
 
-/// Replays bases, and compares the results with the cluster's past.
+/// A checker that replays log entries on an archiver's bases, and compares the results with the
+/// states that the ledger has recorded.
 pub(crate) struct Judge<'a> {
     pub(crate) ledger: &'a Ledger,
     pub(crate) bounds: Bounds,
@@ -77,8 +81,9 @@ pub(crate) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Applies `entries` to a base. The replay must stop where the cluster has moved on to the
-    /// level of a later version, and otherwise be in the cluster's state at every position.
+    /// Applies `entries` to `base`, and checks that the state equals the cluster's at every
+    /// position. If an entry raises the level above `LEVEL_MAX`, the replay must refuse it and
+    /// stop.
     pub(crate) fn replay(&mut self, base: &Base, entries: &[Vec<u8>]) {
         let Some(mut replay) = self.load(base) else { return };
         for entry in entries {
@@ -111,7 +116,8 @@ impl Judge<'_> {
         self.counts.replays += u64::from(!entries.is_empty());
     }
 
-    /// Loads a base as an archiver stores it. Returns `None` if it needs a later version.
+    /// Encodes `base` as a backup file, as an archiver would, and starts a replay from that file.
+    /// Returns `None` if the base's level is above `LEVEL_MAX`, in which case loading must fail.
     fn load(&mut self, base: &Base) -> Option<Replay> {
         let mut writer = backup::Writer::new(ClusterId(1), base.position, 0, base.time_ms);
         let mut file = Vec::new();

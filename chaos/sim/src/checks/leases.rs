@@ -250,7 +250,7 @@ impl Leases {
         self.claims.iter().map(listed).collect()
     }
 
-    /// Returns the number of keys and claims of a lease.
+    /// Returns the number of keys and claims that are attached to the lease `id`.
     fn key_count(&self, id: LeaseId) -> usize {
         let leases = self.keys.values().chain(self.claims.values().map(|claim| &claim.lease));
         leases.filter(|of| **of == id).count()

@@ -186,8 +186,9 @@ impl Ledger {
             .map_or(0, |header| header.wall_ms)
     }
 
-    /// Returns whether the cluster time of the last entry is more than a second behind the real
-    /// time `now_us`, as it is after outages. Nodes tolerate a smaller doubt about a label.
+    /// Returns whether the cluster time of the last entry is more than a second behind the
+    /// simulated time `now_us`, as it is after outages. An entry's wall time can then look like
+    /// that of a wrong clock, so a node may refuse a read by time.
     pub(crate) fn has_lost_a_second(&self, now_us: u64) -> bool {
         self.time_ms + 1_000 < now_us / 1_000
     }
@@ -570,7 +571,8 @@ fn at(history: &[(Index, Option<Value>)], position: Index) -> Option<&Value> {
     history[..next].last().and_then(|(_, value)| value.as_ref())
 }
 
-/// Returns the client's write in an entry, with its id.
+/// Returns the write id and the operation of the client's write in an encoded entry, or `None` if
+/// the entry holds something else.
 pub(crate) fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
     let header = EntryHeader::decode(entry).expect("what was applied is an entry");
     if header.kind != EntryKind::Command {

@@ -23,7 +23,8 @@ pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
     check_page(call, read, page, ledger);
 }
 
-/// Checks the page that answers `read`. `call` names the reader in a failure.
+/// Checks the page of key changes that answers `read` against the changes in the ledger. `call`
+/// describes the request in failure messages.
 pub(crate) fn check_page(
     call: &dyn Display,
     read: &EventsRead,

@@ -1,5 +1,6 @@
-//! Archivers: clerks that take bases and follow the log, as `kvarchive run` does. Whenever their
-//! copy of the log ends, each base in it is replayed to a random position.
+//! Simulated archivers: clerks that fetch bases and follow the log, as `kvarchive run` does. When
+//! an archiver meets a gap in the log or its cluster ends, each of its bases is replayed to a
+//! random position and checked.
 
 use clerk::ClerkError;
 use clerk::internal::{Answer, Request, RequestNumber};
@@ -16,12 +17,13 @@ use crate::world::event::{Death, Due, Event};
 
 pub(crate) struct Archiver {
     rng: Rng,
-    /// The number of the archiver's clerk, which may have been lost.
+    /// The number of the archiver's clerk, or `None` if the next request must create a new clerk.
     clerk: Option<u64>,
     pending: Option<Pending>,
-    /// The entries that were read without a gap, or `None` if a base must come first.
+    /// The log entries that were read since the last gap, or `None` if a base must be fetched
+    /// first.
     log: Option<Log>,
-    /// The base whose further parts are being read.
+    /// The parts of a base that have arrived so far, while the next part is being requested.
     unfinished: Option<Base>,
 }
 
@@ -36,7 +38,8 @@ struct Pending {
 enum Purpose {
     TakeBase,
     Follow,
-    /// The answer is only checked. Such requests make nodes read old entries from their disks.
+    /// The answer is checked, but not added to the archiver's log. Such requests make nodes read
+    /// old entries from their disks.
     Probe,
 }
 
@@ -54,7 +57,7 @@ impl Log {
     }
 }
 
-/// Creates the archivers of the workload.
+/// Creates as many archivers as the workload asks for, and schedules their first requests.
 pub(crate) fn start(world: &mut World) {
     for place in 0..world.plan.workload.archiver_count {
         world.clerks.archivers.push(Archiver {
@@ -72,7 +75,7 @@ fn ask_later(world: &mut World, place: usize, delay_us: u64) {
     world.after(delay_us, Event::Clerks(Due::Archive { place }));
 }
 
-/// Sends the next request of an archiver.
+/// Chooses and sends the next request of the archiver with the index `place`.
 pub(crate) fn ask(world: &mut World, place: usize) {
     let last = world.clerks.ledger.last_index();
     let Archiver { rng, log, .. } = &mut world.clerks.archivers[place];
@@ -109,7 +112,7 @@ fn remove_clerk(world: &mut World, place: usize) {
     }
 }
 
-/// Returns the place of the archiver that waits for this request of this clerk, if there is one.
+/// Returns the index of the archiver that waits for request `number` of `clerk`, if there is one.
 pub(crate) fn waiting_for(world: &World, clerk: u64, number: RequestNumber) -> Option<usize> {
     world.clerks.archivers.iter().position(|archiver| {
         archiver.clerk == Some(clerk)
@@ -159,7 +162,7 @@ pub(crate) fn finished(world: &mut World, place: usize, outcome: Result<Answer, 
     ask_later(world, place, delay_us);
 }
 
-/// Adds a part to an unfinished base, or begins a base with it.
+/// Appends the records of `part` to the `unfinished` base, or starts a new base if that is `None`.
 fn add_part(unfinished: Option<Base>, part: BackupPart) -> Base {
     let BackupPart { position, time_ms, records, .. } = part;
     let mut base = unfinished.unwrap_or(Base { position, time_ms, records: Vec::new() });
@@ -191,7 +194,8 @@ fn replay_bases(world: &mut World, place: usize) {
     }
 }
 
-/// Checks the archives, and lets all archivers begin again. Call it when their cluster ends.
+/// Replays and checks the bases of all archivers, and resets the archivers so that they start with
+/// a new base. Call this when their cluster ends.
 pub(crate) fn end_archives(world: &mut World) {
     for place in 0..world.clerks.archivers.len() {
         replay_bases(world, place);

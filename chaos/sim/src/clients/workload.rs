@@ -25,7 +25,7 @@ pub struct Workload {
     pub watcher_count: usize,
     /// The number of clerks that cache keys.
     pub cache_count: usize,
-    /// The number of further clerks that take bases and follow the log.
+    /// The number of archivers: extra clerks that fetch bases and follow the log like `kvarchive`.
     pub archiver_count: usize,
     /// The lowest clock rate of a caching clerk, in thousandths of the fastest node's rate. Below
     /// 950 a cache may be out of date.

@@ -27,7 +27,7 @@ impl Cluster {
         ClerkId(clerks::add_clerk_of(&mut self.world, order))
     }
 
-    /// Adds a client that is given only these nodes, in this order.
+    /// Adds a client whose endpoints are the addresses of `nodes`, in this order.
     pub fn clerk_of(&mut self, nodes: &[usize]) -> ClerkId {
         ClerkId(clerks::add_clerk_of(&mut self.world, nodes.to_vec()))
     }

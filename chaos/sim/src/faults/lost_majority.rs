@@ -257,7 +257,8 @@ pub(crate) fn checker_of(world: &mut World, node: usize) -> &mut Checker {
     }
 }
 
-/// Returns the ledger of the cluster that this node belongs to, like [`checker_of`].
+/// Returns the ledger of the cluster that `node` belongs to: the current cluster, or a former one
+/// that still runs beside it.
 pub(crate) fn ledger_of(world: &World, node: usize) -> &Ledger {
     match &world.former {
         Some(former) if world.hosts[node].is_former => &former.ledger,

@@ -48,14 +48,16 @@ pub struct Playback {
     /// For each node, the ticks that its election timer had counted at the last update.
     #[serde(skip)]
     counted: BTreeMap<usize, u64>,
-    /// The successive leaders with their terms, each with the time from which it leads.
+    /// The changes of leader, each as its time in microseconds and the new leader's node and term,
+    /// or `None` if no node leads from then on.
     #[serde(skip)]
     leaders: Vec<(u64, Option<(usize, u64)>)>,
 }
 
 impl Playback {
-    /// Returns the successive leaders of the whole run: the node, its term, and the microseconds
-    /// during which it led. Of two nodes that think they lead, the one with the higher term counts.
+    /// Returns the successive leaders of the whole run, each as its node, its term, and the span of
+    /// time in microseconds in which it led. If two nodes think that they lead, the one with the
+    /// higher term counts.
     pub fn leaders(&self) -> impl Iterator<Item = (usize, u64, Range<u64>)> {
         let ends = self.leaders.iter().skip(1).map(|(at_us, _)| *at_us).chain([self.to_us]);
         self.leaders.iter().zip(ends).filter_map(|((from_us, leader), to_us)| {
@@ -63,7 +65,7 @@ impl Playback {
         })
     }
 
-    /// Returns how many messages with this label have arrived at a node so far.
+    /// Returns how many messages that the player labels with `label` have arrived at `node` so far.
     pub(crate) fn arrivals(&self, node: usize, label: &str) -> usize {
         let name = format!("n{}", node + 1);
         self.flights.iter().filter(|it| it.ends[1] == name && it.label == label && !it.lost).count()
@@ -85,7 +87,8 @@ struct State {
     base: u64,
     /// The log as runs of entries of one term: the last index and the term of each run.
     log: Vec<(u64, u64)>,
-    /// What a leader knows of each other member: its place, its `matchIndex` and its `nextIndex`.
+    /// A leader's replication progress for each other member: the index of the member's machine,
+    /// its `matchIndex` and its `nextIndex`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     progress: Vec<(usize, u64, u64)>,
     /// When the election timer was set, and when it runs out.
@@ -219,7 +222,7 @@ fn state(world: &World, node: usize, before: State, counted: &mut u64) -> State 
     }
 }
 
-/// Returns a node's role by the name that `kvcli status` has for it.
+/// Returns the name of a node's role, as `kvcli status` prints it.
 fn role(raft: &Raft) -> &'static str {
     match raft.role() {
         RoleName::Leader => "leader",

@@ -1,4 +1,4 @@
-//! The first story: an ordinary write, without a fault.
+//! The first story (a scripted demonstration of Raft): how a write is replicated without faults.
 
 use raft::Index;
 

@@ -33,7 +33,8 @@ pub(super) struct Stage {
     pub(super) is_broken: bool,
     /// The log index that the captions are about. It replaces the placeholder `{i}` in their text.
     pub(super) focus: Option<Index>,
-    /// Whether the last answer to a client was wrong, which the next captions then point out.
+    /// Whether the broken assumption has led to a wrong result, such as a stale read. All captions
+    /// from then on are marked as showing an error.
     pub(super) is_wrong: bool,
 }
 
@@ -92,8 +93,9 @@ impl Stage {
         Ok(())
     }
 
-    /// Explains what has just happened, with one step for each caption. The picture stands still
-    /// between these steps. `source` is a section of the paper or of the dissertation.
+    /// Adds a step to the player for each caption, to explain what has just happened. The picture
+    /// stands still between these steps. `source` is the section of the Raft paper or dissertation
+    /// that the captions refer to.
     pub(super) fn say(&mut self, source: &'static str, captions: &[&str]) {
         // Messages that were just sent get out of their node.
         self.run_for_us(ONE_WAY_US / 2);
@@ -134,7 +136,8 @@ impl Stage {
         self.until(|s| holds(s.raft(node)) && !s.raft(node).has_ready())
     }
 
-    /// Waits until the next message with this label in the player arrives at a node.
+    /// Runs the simulation until one more message that the player labels with `label` has arrived
+    /// at `node`. Fails if none arrives within `LONG_MS`.
     #[track_caller]
     pub(super) fn until_arrived(&mut self, node: usize, label: &str) -> Result<(), Unmet> {
         let count =

@@ -157,7 +157,7 @@ pub(crate) enum Due {
     /// A clerk's cache may need to send a request, for example to renew its reservation of a key
     /// prefix.
     Cache { clerk: u64 },
-    /// The archiver at this place in `Clerks::archivers` sends its next request.
+    /// The archiver with the index `place` in `Clerks::archivers` sends its next request.
     Archive { place: usize },
 }
 

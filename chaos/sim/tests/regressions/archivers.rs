@@ -1,4 +1,5 @@
-//! Tests what an archiver that follows the log costs the cluster. All disks are cloud volumes.
+//! Tests how much an archiver that follows the log slows the cluster down. All simulated disks
+//! behave like cloud volumes.
 
 use clerk::internal::Request;
 use data::fake::Rot;
@@ -12,14 +13,15 @@ use crate::SEED;
 /// A client that follows the log at the pace of `kvarchive run`.
 struct Archiver {
     clerk: ClerkId,
-    /// The last entry that was read.
+    /// The index of the last entry that this archiver has read.
     last: Index,
     pending: Option<ClerkRequestId>,
     due_ms: u64,
 }
 
 impl Archiver {
-    /// Takes the reply if it has arrived, and sends the next request if that is due.
+    /// Handles the reply to the pending request if it has arrived, and sends the next request if
+    /// due.
     fn poll(&mut self, cluster: &mut Cluster) {
         if let Some(outcome) = self.pending.and_then(|pending| cluster.outcome(pending)) {
             let Ok(Reply::Log(page)) = outcome else { panic!("after {}: {outcome:?}", self.last) };
@@ -59,7 +61,7 @@ struct Archived {
 }
 
 impl Archived {
-    /// Creates a cluster that does not scrub its files, so that all disk reads are for others.
+    /// Creates a cluster with scrubbing turned off, so that no scrub adds to the disk reads.
     fn new() -> Archived {
         let bounds = Bounds { scrub_ticks: u32::MAX, ..Bounds::default() };
         let mut cluster = Cluster::in_cloud(SEED, 3, bounds);
@@ -93,7 +95,8 @@ impl Archived {
         }
     }
 
-    /// Writes a value of `len` bytes every `every_ms`, and returns the sorted latencies.
+    /// Writes a value of `len` bytes every `every_ms` for `ms` milliseconds, and returns the sorted
+    /// latencies in milliseconds.
     fn write_for_ms(&mut self, ms: u64, every_ms: u64, len: usize) -> Vec<u64> {
         let value = vec![1; len];
         let mut pending = Vec::new();
@@ -141,10 +144,11 @@ fn archivers_that_keep_up_cause_no_disk_reads() {
     assert_eq!(nodes.map(|node| archived.cluster.read_bytes(node)), read_before);
 }
 
-/// Without the other follower, every write waits for the one that reads its disk. It sees no
-/// request of those clients.
+/// One follower is killed, so every write waits for the other, which reads its disk for the
+/// archiver. That follower must leave time for writes, although their clients talk only to the
+/// leader.
 #[test]
-fn an_archiver_that_is_behind_leaves_most_of_a_followers_time_to_writes() {
+fn writes_stay_fast_while_a_follower_reads_its_disk_for_a_lagging_archiver() {
     let mut archived = Archived::new();
     let start = archived.position();
     archived.write_for_ms(1_000, 20, 200_000);
@@ -156,9 +160,10 @@ fn an_archiver_that_is_behind_leaves_most_of_a_followers_time_to_writes() {
     assert!(median(&latencies_ms) <= 20, "{latencies_ms:?}");
 }
 
-/// The simulator fails a turn that waits for many reads.
+/// The test needs no assertion about the reads, because the simulator itself fails if one turn of a
+/// node's event loop waits for many disk reads.
 #[test]
-fn many_archivers_that_are_behind_do_not_make_a_node_read_for_all_at_once() {
+fn a_node_spreads_its_disk_reads_for_many_lagging_archivers_over_several_turns() {
     let mut archived = Archived::new();
     let start = archived.position();
     archived.write_for_ms(1_000, 20, 200_000);
@@ -170,7 +175,9 @@ fn many_archivers_that_are_behind_do_not_make_a_node_read_for_all_at_once() {
     archived.assert_all_have_read(archived.position());
 }
 
-/// Lets an archiver begin 5 s behind the leader, while values of `len` bytes are written.
+/// Checks that an archiver that starts 5 s behind the leader catches up, and hardly delays writes.
+/// A value of `len` bytes is written every `every_ms`, and a disk read at the leader takes
+/// `read_ms`.
 fn catch_up_beside_writes(read_ms: u64, every_ms: u64, len: usize) {
     let mut archived = Archived::new();
     let term = archived.cluster.term(archived.leader);
@@ -200,7 +207,8 @@ fn an_archiver_catches_up_beside_writes_although_disk_reads_are_slow() {
     catch_up_beside_writes(50, 10, 16_000);
 }
 
-/// A leader reads for a follower at full speed only while no client is active.
+/// A leader reads its disk at full speed for a lagging follower only while no client is active, so
+/// an archiver must not count as an active client.
 #[test]
 fn an_archiver_does_not_slow_the_catch_up_of_a_follower_in_an_idle_cluster() {
     let mut archived = Archived::new();

@@ -1,4 +1,4 @@
-//! Long lists beside steady writers, on disks with slow syncs.
+//! Tests how lists of many pages and concurrent writes delay each other when syncs are slow.
 
 use node::Bounds;
 use sim::{Cluster, RequestId};
@@ -7,12 +7,13 @@ use wire::{EventsPage, EventsRead, Op, Query, RangeRead, Reply, Request};
 use crate::SEED;
 
 const SYNC_MS: u64 = 20;
-/// The number of keys, each of which is a page.
+/// The number of keys to list, and also of pages, because each page holds only one key.
 const PAGE_COUNT: u8 = 200;
 const WRITER_COUNT: u64 = 4;
 const STEP_US: u64 = 250;
 
-/// A cluster in which each of some clients sends its next write as soon as its last is answered.
+/// A cluster under constant write load: each of `WRITER_COUNT` clients sends its next write as soon
+/// as its previous one is answered.
 struct Written {
     cluster: Cluster,
     leader: usize,
@@ -49,12 +50,13 @@ impl Written {
         }
     }
 
-    /// Returns how long a write has taken on average in the last `ms`, and begins to count anew.
+    /// Returns the average latency of a write in milliseconds, and resets the count of writes. `ms`
+    /// is the time since the last reset.
     fn take_write_ms(&mut self, ms: u64) -> u64 {
         WRITER_COUNT * ms / std::mem::take(&mut self.write_count)
     }
 
-    /// Returns how long a write takes without a list.
+    /// Measures the average latency of a write, in milliseconds, while no client lists keys.
     fn usual_write_ms(&mut self) -> u64 {
         self.run_for_ms(1_000);
         self.take_write_ms(1_000)
@@ -66,7 +68,8 @@ impl Written {
         }
     }
 
-    /// Lists the keys at `node`, with a pause after each page. Returns the milliseconds that took.
+    /// Lists the keys at `node`, pausing for `pause_ms` between pages. Returns how many
+    /// milliseconds the whole list took.
     fn list_ms(&mut self, node: usize, pause_ms: u64) -> u64 {
         let began_ms = self.cluster.now_ms();
         let mut read = RangeRead::prefix([0]);
@@ -88,7 +91,7 @@ impl Written {
 }
 
 #[test]
-fn a_long_list_gets_many_pages_between_two_syncs_and_leaves_the_writers_half_of_the_time() {
+fn a_long_list_gets_many_pages_per_sync_and_at_most_doubles_the_latency_of_writes() {
     for is_at_leader in [true, false] {
         let mut written = Written::new();
         let node = if is_at_leader { written.leader } else { (written.leader + 1) % 3 };
@@ -101,7 +104,7 @@ fn a_long_list_gets_many_pages_between_two_syncs_and_leaves_the_writers_half_of_
 }
 
 #[test]
-fn later_pages_of_changes_need_no_majority_unless_the_node_lacks_their_entry() {
+fn later_pages_of_changes_are_served_by_a_cut_off_follower_only_if_it_has_applied_the_entry() {
     let Written { mut cluster, leader, .. } = Written::new();
     cluster.run_for_ms(200);
     let follower = (leader + 1) % 3;

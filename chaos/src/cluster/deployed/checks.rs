@@ -1,5 +1,6 @@
-//! The checks before the first fault: that the file describes one whole cluster, that each `run`
-//! command leads to the host of its node, and that firewall rules would meet their packets.
+//! The checks of a deployed cluster before the first fault: that the cluster file lists exactly the
+//! members of one cluster, that each `run` command leads to the host of its node, and that firewall
+//! rules would match the cluster's packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,20 +24,23 @@ use crate::fault::aim::Link;
 
 /// The timeout of a status request to a single node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The numbers of connections that chaos opens, one round after the other, to recognise the process
-/// of a node.
+/// How many connections `verify` opens to a node in each round. If ports are translated on the way,
+/// the agent recognises the right host by seeing exactly these numbers arrive.
 const TELLTALE_CONNECTIONS: [usize; 4] = [4, 13, 2, 9];
-/// How long one controller keeps others from injecting a fault through a lock in the cluster. It
-/// is enough for the cluster to notice that fault.
+/// The TTL of the lock that keeps other chaos processes from injecting a fault at the same time as
+/// this one. It is long enough for the new fault to show in the cluster's status.
 const LOCK_TTL: Duration = Duration::from_secs(5);
-/// How long a link may take to carry a packet. Nodes ping each other with every heartbeat.
+/// How long to wait for a packet on a link when checking that firewall rules match its traffic.
+/// Nodes ping each other with every heartbeat.
 const TRAFFIC_WAIT: Duration = Duration::from_secs(5);
-/// The deadline of the rules that count those packets.
+/// How long the packet-counting firewall rules of `check_links` stay in place if chaos does not
+/// remove them.
 const COUNTING_TIME: Duration = Duration::from_secs(30);
 
 impl Deployed {
-    /// Checks that the file names exactly the members of one cluster, and puts the voters first.
-    /// From then on, clients accept no other cluster. Returns the names of the nodes that answer.
+    /// Checks that the cluster file lists exactly the members of one cluster, and sorts the voters
+    /// to the front. Also notes the cluster's id, so that chaos's clients refuse any other cluster.
+    /// Returns the names of the nodes that answer.
     ///
     /// # Errors
     ///
@@ -93,7 +97,8 @@ impl Deployed {
         Ok(statuses.iter().map(|status| status.name.clone()).collect())
     }
 
-    /// Asks all nodes for their status at the same time, except those that are known to be paused.
+    /// Asks all nodes for their status in parallel. A node that is known to be paused is skipped,
+    /// and its result is `None`.
     fn ask_nodes(&self) -> Vec<Option<Result<NodeStatus, ClerkError>>> {
         let contact = self.contact();
         let is_paused =
@@ -111,12 +116,13 @@ impl Deployed {
         })
     }
 
-    /// Checks that the agent of a node runs on that node's host, and not on one of a similar
-    /// cluster. chaos opens connections to the node, and the agent must see them arrive: from
-    /// our ports or, if those are translated, in exactly our numbers from a single address.
+    /// Checks that the agent of `node` runs on that node's host, and not on a host of a similar
+    /// cluster. chaos opens connections to the node, and the agent must see them arrive: either
+    /// from chaos's source ports or, if NAT changes those, the exact number from a single address.
     ///
-    /// A node that does not answer cannot be checked. Its host is used only if it has a fault of
-    /// that node, because it was checked when the fault was injected.
+    /// `does_answer` says whether the node has answered a status request. If not, it cannot be
+    /// checked, and its host is trusted only if a fault of that node is active there, because the
+    /// host was checked when that fault was injected.
     pub(super) fn verify(&mut self, node: usize, does_answer: bool) -> Result<(), Failure> {
         let contact = self.contact().only(node);
         let host = &mut self.hosts[node];
@@ -148,8 +154,9 @@ impl Deployed {
         )))
     }
 
-    /// Keeps other controllers from injecting a fault for a moment, if the claims on the hosts do
-    /// not suffice for that. Two controllers may each reach a different minority of the hosts.
+    /// Takes a short-lived lock in the cluster, to keep other chaos processes from injecting a
+    /// fault at the same time. This is skipped if chaos has access to the hosts of a majority of
+    /// the voters, because its claims on those hosts already exclude the others.
     pub(crate) fn exclude_others(&self) -> Result<(), Failure> {
         if 2 * self.hosts[..self.voters].iter().filter(|host| host.has_access()).count()
             > self.voters
@@ -173,7 +180,8 @@ impl Deployed {
         })
     }
 
-    /// Finds the addresses that the packets of each node have, by asking the hosts.
+    /// Asks the hosts for their routes, to find the addresses and ports by which firewall rules can
+    /// match each node's packets.
     pub(super) fn find_endpoints(&mut self) -> Result<(), Failure> {
         let mut endpoints = Vec::from_iter(self.hosts.iter().map(endpoint_of));
         let addresses = self.hosts.iter().map(|host| host.peer_addr.clone().unwrap_or_default());
@@ -186,13 +194,14 @@ impl Deployed {
         Ok(())
     }
 
-    /// Checks that rules for these links would meet their packets, by adding rules that only count
-    /// them for a moment. It also tries the kinds of rules that faults need.
+    /// Checks that firewall rules for `links` would match their traffic, by briefly adding rules
+    /// that only count packets. Also checks that the firewalls accept rules for packet loss and
+    /// resets.
     ///
     /// # Errors
     ///
-    /// `Exit::Unsupported` if a firewall lacks something, or if a link between running nodes shows
-    /// no packets.
+    /// `Exit::Unsupported` if a firewall does not support a rule, or if a link between running
+    /// nodes shows no packets.
     pub(crate) fn check_links(&mut self, links: &[Link]) -> Result<(), Failure> {
         let links = Vec::from_iter(links.iter().filter(|link| !self.checked_links.contains(link)));
         let mut parts = BTreeMap::<usize, Vec<Rule>>::new();
@@ -240,8 +249,9 @@ impl Deployed {
         !(is_down(from) || is_down(to) || is_faulty((from, to)) || is_faulty((to, from)))
     }
 
-    /// Waits until each of the links in `silent` has carried a packet. Each comes with the host
-    /// that counts its packets, and the numbers of the rules there.
+    /// Waits until the firewall has counted a packet on each link in `silent`. Each entry holds a
+    /// link, the host that counts its packets, and the indexes of its rules there. `token`
+    /// identifies the counting rules on the hosts.
     fn await_packets(
         &mut self,
         token: u64,
@@ -272,16 +282,18 @@ impl Deployed {
     }
 }
 
-/// What the agent of a host has seen of some connections that chaos has opened to a node.
+/// Whether the agent of a host has seen the test connections that chaos has opened to a node.
 #[derive(PartialEq)]
 enum Arrivals {
-    /// New connections have come from all of our ports.
+    /// All test connections have arrived, recognised by their source ports.
     FromOurPorts,
-    /// Exactly as many have come from one address.
+    /// The source ports do not match, as behind NAT, but the number of new connections from one
+    /// address is exactly the number that chaos has opened.
     InNumber,
-    /// Only others have come, or none.
+    /// The new connections, if there are any, match the test connections neither by port nor by
+    /// number.
     Others,
-    /// The host has no such node.
+    /// No `kvnode` listens on the node's client port on that host.
     NoNode,
 }
 
@@ -314,7 +326,7 @@ fn watch_arrivals(host: &mut Host, contact: &Contact, count: usize) -> Result<Ar
     })
 }
 
-/// Returns what is known about the packets of a node without asking the other hosts.
+/// Returns the addresses and ports of a node, as far as they are known without the hosts' routes.
 fn endpoint_of(host: &Host) -> Endpoint {
     let peer = host.peer_addr.as_ref().and_then(|address| address.parse::<Address>().ok());
     let peer_port = peer.as_ref().map_or(0, |address| address.port);

@@ -1,11 +1,11 @@
-//! `chaos doctor --cluster`: makes the checks that precede a run, but goes on after a failure, and
-//! says which faults each host supports.
+//! Implements `chaos doctor --cluster`. It runs the same checks as before a test run, but continues
+//! after a failure, and reports which faults each host supports.
 
 use super::Deployed;
 use crate::exit::Failure;
 use crate::fault::ProcessFault;
 
-/// The faults that need a host's firewall.
+/// The kinds of faults that need a host's firewall, as listed in the output.
 const NETWORK: &str = "partition, one-way, loss, reset";
 
 /// The result of one check.
@@ -14,12 +14,12 @@ pub(crate) struct Check {
     pub(crate) name: String,
     /// What was found, or why the check has failed.
     pub(crate) outcome: Result<String, Failure>,
-    /// The faults and functions that need this.
+    /// The faults and commands that work only if this check passes, such as `kill, restart, run`.
     pub(crate) needed_for: &'static str,
 }
 
 impl Deployed {
-    /// Checks the cluster and each of its hosts. It changes no key and injects no fault.
+    /// Checks the cluster and each of its hosts, without changing stored data or injecting a fault.
     pub(crate) fn examine(&mut self) -> Vec<Check> {
         let mut checks = Vec::new();
         let mut add = |name: String, needed_for, outcome: Result<String, Failure>| {

@@ -1,5 +1,5 @@
 //! The cluster file, in which the user describes a deployed cluster. docs/testing/deployed.md
-//! explains its keys.
+//! explains its settings.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,29 +12,29 @@ use crate::host::network::HOSTS_MAX;
 
 /// The name that stands for all clients in a fault, and so cannot be that of a node.
 pub(super) const CLIENTS: &str = "clients";
-/// The longest prefix. With the name of the run it must fit into the part of a key that the
-/// workloads keep when they abbreviate it.
+/// The maximum length of the key prefix, in bytes. The prefix, the name of the run and the header
+/// of a generated key must fit into the 64 bytes in which `sim::shorten` looks for that header.
 const PREFIX_LEN_MAX: usize = 32;
-/// The default of `max-fault-time`.
+/// The default of the setting `max-fault-time`, which limits a fault injected without a duration.
 const FAULT_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The checked content of a cluster file.
+/// The validated content of a cluster file.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterFile {
     /// The absolute path of the file.
     pub(crate) path: PathBuf,
-    /// The credentials, and the id of the cluster if the file names one.
+    /// The client options for reaching the cluster: credentials, and the cluster id if it is known.
     pub(super) options: Options,
-    /// The prefix below which each run gets a prefix of its own.
+    /// The key prefix for test data. Each run uses its own prefix below this one.
     pub(crate) prefix: String,
-    /// How long a fault lasts that has no time of its own.
+    /// How long a fault lasts at most if it is injected without a duration (`max-fault-time`).
     pub(crate) fault_time_max: Duration,
-    /// The program `chaos` on the hosts.
+    /// The name or path of the `chaos` executable on the nodes' hosts.
     pub(super) chaos: String,
     pub(super) entries: Vec<Entry>,
 }
 
-/// The description of one node.
+/// One `[[node]]` table of the cluster file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Entry {
@@ -43,8 +43,8 @@ pub(super) struct Entry {
     /// The node's address for clients, as `HOST:PORT`.
     #[serde(deserialize_with = "endpoint")]
     pub(super) client: String,
-    /// The command that runs another command as root on the node's host. If it is empty, that host
-    /// is this machine or out of reach.
+    /// The command that runs another command as root on the node's host, such as `ssh db1 sudo`. If
+    /// it is empty, chaos has access to the host only if that is this machine.
     #[serde(default, deserialize_with = "command")]
     pub(super) run: Vec<String>,
     /// The command that starts the node on its host, if systemd does not.
@@ -104,14 +104,15 @@ impl ClusterFile {
         Ok(ClusterFile { path, options, prefix, fault_time_max, chaos, entries: file.node })
     }
 
-    /// Returns the option that names this file, for commands that chaos suggests.
+    /// Returns `--cluster PATH` for this file, quoted for a shell, for commands that chaos
+    /// suggests.
     pub(crate) fn as_option(&self) -> String {
         format!("--cluster {}", cli::words::quote(self.path.as_os_str().as_encoded_bytes()))
     }
 }
 
 impl File {
-    /// Returns the options of clients. Relative paths start at `dir`.
+    /// Builds the client options, loading the TLS and token files. Relative paths start at `dir`.
     fn options(&self, dir: &Path) -> Result<Options, String> {
         let files = [&self.tls, &self.tls_ca, &self.tls_cert, &self.tls_key];
         let tls = match files.map(|file| file.as_ref().map(|file| dir.join(file))) {
@@ -155,7 +156,8 @@ fn check_entries(entries: &[Entry]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether the text means nothing special to a shell.
+/// Returns whether `text` is non-empty and has only letters, digits and `-_./`, so that it needs no
+/// quoting in a shell.
 fn is_plain(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     !text.is_empty() && text.bytes().all(is_allowed)
@@ -177,7 +179,7 @@ fn endpoint<'de, D: serde::Deserializer<'de>>(from: D) -> Result<String, D::Erro
     address.map(|address| address.to_string()).map_err(serde::de::Error::custom)
 }
 
-/// Reads a command, which is a list of words, or a line that is split at blanks outside quotes.
+/// Deserializes a command from a list of words, or from a string that is split at unquoted spaces.
 fn command<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     let words = match toml::Value::deserialize(from)? {
         toml::Value::String(line) => {
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_have_a_host_name_or_an_address_of_either_family() {
+    fn a_client_address_may_be_a_host_name_or_an_ipv4_or_ipv6_address_with_an_optional_port() {
         for (given, expected) in [
             ("db1", "db1:7117"),
             ("10.0.0.1:9", "10.0.0.1:9"),
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_split_into_words_but_never_expanded() {
+    fn a_run_command_is_split_into_words_without_shell_expansion() {
         for run in [r#""ssh -i 'my key' $(id) sudo""#, "['ssh', '-i', 'my key', '$(id)', 'sudo']"] {
             let file = parse(&format!("{NODE}run = {run}")).unwrap();
             assert_eq!(file.entries[0].run, ["ssh", "-i", "my key", "$(id)", "sudo"]);
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_in_the_cluster_file_is_named() {
+    fn an_invalid_cluster_file_is_refused_with_an_error_that_points_to_the_mistake() {
         for (text, expected) in [
             (format!("{NODE}unit = 'x'"), "line 4"),
             (NODE.replace("n1", "$(id)"), "is not a valid name"),

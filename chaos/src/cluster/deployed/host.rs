@@ -1,4 +1,4 @@
-//! One node of a deployed cluster, with the way to its host.
+//! One node of a deployed cluster, and the connection to the chaos agent on its host.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -10,20 +10,22 @@ use crate::agent::node::Locator;
 use crate::agent::{Greeting, Inspection, PROTOCOL, Request, look_up};
 use crate::exit::{Exit, Failure};
 
-/// A node and what chaos knows about it.
+/// A deployed node: its entry in the cluster file, the connection to the agent on its host, and its
+/// last known state.
 pub(super) struct Host {
     pub(super) entry: Entry,
-    /// The command that starts the node's agent, or `None` if the file gives no way to its host.
+    /// The command that starts the node's agent, or `None` if the node is on another machine and
+    /// its entry has no `run` command.
     command: Option<Vec<String>>,
     greeting: Greeting,
     connection: Connection,
-    /// The command that heals the cluster, for the message about a lost host.
+    /// The `chaos heal` command line that the error message about a lost host suggests.
     heal_command: String,
     /// The node's address for its peers, as the cluster's member list has it.
     pub(super) peer_addr: Option<String>,
-    /// Whether the agent has been shown to run on the host of this very node.
+    /// Whether `Deployed::verify` has confirmed that the agent runs on this node's host.
     pub(super) is_verified: bool,
-    /// The agent's last description of the node.
+    /// The node's process and faults, as the agent last reported them.
     pub(super) inspection: Inspection,
 }
 
@@ -32,12 +34,13 @@ enum Connection {
     /// The greeting has been sent, but its reply has not been read yet.
     Opening(Session),
     Open(Session),
-    /// There is no further attempt, because each could take long.
+    /// The connection has failed. Requests return this failure until `Host::retry` is called,
+    /// because each attempt to reconnect could take long.
     Failed(Failure),
 }
 
 impl Host {
-    /// Describes all nodes of a cluster file, without connecting to any.
+    /// Creates a `Host` for each node in the cluster file, without connecting to any.
     pub(super) fn all_of(file: &ClusterFile) -> Vec<Host> {
         let addresses_of =
             |entry: &Entry| Vec::from_iter(look_up(&entry.client).iter().map(|it| it.ip()));
@@ -70,17 +73,19 @@ impl Host {
         &self.entry.name
     }
 
-    /// Returns whether the file gives a way to the host.
+    /// Returns whether chaos can run commands on the host: it is this machine, or the node's entry
+    /// has a `run` command.
     pub(super) fn has_access(&self) -> bool {
         self.command.is_some()
     }
 
-    /// Returns the reason why the host cannot be asked, if an attempt has failed.
+    /// Returns why the connection to the host's agent has failed, or `None` if it has not.
     pub(super) fn failure(&self) -> Option<&Failure> {
         if let Connection::Failed(failure) = &self.connection { Some(failure) } else { None }
     }
 
-    /// Returns the way to the host in words, such as `ssh db1 sudo`.
+    /// Returns how chaos reaches the host, for messages: the `run` command, such as `ssh db1 sudo`,
+    /// or `this machine`.
     pub(super) fn way(&self) -> String {
         match &self.entry.run[..] {
             [] => "this machine".into(),
@@ -98,13 +103,14 @@ impl Host {
         self.has_access() && self.inspection.process.is_none()
     }
 
-    /// Returns the addresses at which the file says that clients reach the node.
+    /// Returns the socket addresses to which the node's `client` address in the cluster file
+    /// resolves.
     pub(super) fn usual_listeners(&self) -> Vec<SocketAddr> {
         let Locator { port, own, .. } = &self.greeting.locator;
         own.iter().map(|address| SocketAddr::new(*address, *port)).collect()
     }
 
-    /// Returns the failure for a node whose host the file gives no way to.
+    /// Returns the error which says that the node is on another machine and needs a `run` command.
     pub(super) fn no_access(&self) -> Failure {
         Exit::Unsupported.with_message(format!(
             "{} is not on this machine: give its entry a command such as run = \"ssh HOST sudo\"",
@@ -112,7 +118,8 @@ impl Host {
         ))
     }
 
-    /// Sends a request, and starts the agent first if necessary. `receive` returns the outcome.
+    /// Sends a request to the host's agent, starting the agent first if necessary. `receive`
+    /// returns the reply or the error.
     pub(super) fn send(&mut self, request: &Request) {
         if let Connection::None = self.connection {
             self.connection = match self.command.as_deref().map(Session::start) {
@@ -163,7 +170,8 @@ impl Host {
         self.receive()
     }
 
-    /// Fails if the host is lost, or if its agent has stopped sending heartbeats.
+    /// Fails if the connection to the host has failed, or if its agent has stopped sending
+    /// heartbeats.
     pub(super) fn check_alive(&mut self) -> Result<(), Failure> {
         match &self.connection {
             // The request fails, and finds the cause.
@@ -175,7 +183,7 @@ impl Host {
         }
     }
 
-    /// Makes the next request connect again, if the host was lost.
+    /// Forgets a failed connection, so that the next request connects again.
     pub(super) fn retry(&mut self) {
         if let Connection::Failed(_) = self.connection {
             self.connection = Connection::None;
@@ -208,7 +216,8 @@ impl Host {
     }
 }
 
-/// Returns the command that starts the agent of a node with these addresses, if there is one.
+/// Returns the command that starts the agent for `entry`. Returns `None` if the entry has no `run`
+/// command and none of the node's `addresses` belongs to this machine.
 fn agent_command(file: &ClusterFile, entry: &Entry, addresses: &[IpAddr]) -> Option<Vec<String>> {
     let is_ours = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
     let program = match entry.run[..] {

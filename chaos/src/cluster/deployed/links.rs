@@ -1,4 +1,5 @@
-//! Translates the links of a deployed cluster into firewall rules. It changes nothing itself.
+//! Computes the firewall rules for network faults on a deployed cluster, without installing them. A
+//! *link* is the traffic in one direction between two hosts.
 //!
 //! Two nodes each connect to the other's peer port. So the link from A to B carries two kinds of
 //! packets: those of A's connections, which go *to* B's port, and the replies on B's connections,
@@ -12,7 +13,7 @@ use crate::agent::Route;
 use crate::agent::firewall::{Action, Chain, Port, Rule};
 use crate::fault::aim::Link;
 
-/// The addresses and ports of one node, as packets have them.
+/// The addresses and ports by which firewall rules recognise the packets of one node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Endpoint {
     pub(super) name: String,
@@ -23,12 +24,13 @@ pub(super) struct Endpoint {
     pub(super) peer_port: u16,
     /// The addresses on which the node listens for clients.
     pub(super) for_clients: Vec<SocketAddr>,
-    /// Whether rules may be put on the node's host.
+    /// Whether chaos may install firewall rules on the node's host.
     pub(super) has_firewall: bool,
 }
 
-/// Notes the routes from node `from` to every node in `endpoints`. Its route to itself is ignored,
-/// because a host may know its own name as a loopback address.
+/// Adds the source and destination addresses of node `from`'s routes to `endpoints`. `routes[to]`
+/// holds its routes to node `to`. Its route to itself is ignored, because a host may resolve its
+/// own name to a loopback address.
 pub(super) fn add_routes(endpoints: &mut [Endpoint], from: usize, routes: &[Vec<Route>]) {
     let count = endpoints.len();
     for (to, routes) in routes.iter().enumerate().take(count).filter(|(to, _)| *to != from) {
@@ -37,12 +39,13 @@ pub(super) fn add_routes(endpoints: &mut [Endpoint], from: usize, routes: &[Vec<
     }
 }
 
-/// Returns the rules that apply `action` to a link, and the node on whose host they belong. A host
-/// beyond `endpoints` stands for the clients.
+/// Returns the node on whose host to filter the link `(from, to)`, and the firewall rules that
+/// apply `action` to that link. An index past the end of `endpoints` stands for the clients.
 ///
 /// # Errors
 ///
-/// No firewall within reach can tell the packets of this link from others.
+/// chaos can use the firewall at neither end of the link, two nodes share an address, or the
+/// addresses do not resolve.
 pub(super) fn rules(
     endpoints: &[Endpoint],
     (from, to): Link,
@@ -87,7 +90,8 @@ pub(super) fn rules(
     Ok((host, rules))
 }
 
-/// Returns the addresses that stand for this node and no other in the packets between peers.
+/// Returns the IP addresses that identify `node`, and no other node, in the traffic between peers.
+/// Fails if another node is dialled at the same address.
 fn addresses_of(endpoints: &[Endpoint], node: usize) -> Result<BTreeSet<IpAddr>, String> {
     let Endpoint { name, dialled, sources, .. } = &endpoints[node];
     let mut sources = sources.clone();
@@ -105,7 +109,8 @@ fn addresses_of(endpoints: &[Endpoint], node: usize) -> Result<BTreeSet<IpAddr>,
     Ok(dialled | &sources)
 }
 
-/// Returns the address and the port of a listener in each family in which it accepts connections.
+/// Returns the address and port of `listener` for each IP version that it accepts: a listener on
+/// `[::]` also accepts IPv4.
 fn families(listener: &SocketAddr) -> Vec<(IpAddr, u16)> {
     let mut addresses = vec![listener.ip()];
     if listener.ip() == Ipv6Addr::UNSPECIFIED {
@@ -122,7 +127,8 @@ fn any_like(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    /// Returns three nodes. `route` gives the addresses with which one reaches another.
+    /// Returns the endpoints of three nodes. `route(from, to)` gives the source and destination
+    /// address with which one node connects to another, counting nodes from 1.
     fn nodes(route: impl Fn(usize, usize) -> [String; 2]) -> Vec<Endpoint> {
         let node = |number: usize| Endpoint {
             name: format!("n{number}"),
@@ -154,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_between_nodes_is_their_peer_ports_on_one_machine_as_on_three() {
+    fn firewall_rules_of_a_link_match_the_peer_ports_whether_or_not_the_nodes_share_a_machine() {
         let one_machine = |_, to| [format!("10.0.0.{to}"), format!("10.0.0.{to}")];
         for nodes in [nodes(three_machines), nodes(one_machine)] {
             let expected = "n2: INPUT 10.0.0.1>10.0.0.2 Destination(7217), \
@@ -164,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_connects_from_a_second_address_is_matched_by_both() {
+    fn firewall_rules_match_both_addresses_of_a_node_that_listens_on_one_and_dials_from_another() {
         let nodes = nodes(|from, to| [format!("10.9.0.{from}"), format!("10.0.0.{to}")]);
         let shown = shown(&nodes, (0, 1)).unwrap();
         assert!(shown.contains("10.9.0.1>10.0.0.2 Destination"), "{shown}");
@@ -172,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_links_of_clients_are_filtered_on_the_host_of_the_node_in_both_families() {
+    fn client_traffic_is_filtered_on_the_host_of_the_node_for_both_ipv4_and_ipv6() {
         let nodes = nodes(three_machines);
         let inward = "n1: INPUT ::>:: Destination(7117), INPUT 0.0.0.0>0.0.0.0 Destination(7117)";
         assert_eq!(shown(&nodes, (3, 0)).unwrap(), inward);
@@ -181,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sender_filters_a_link_if_the_receiver_is_out_of_reach() {
+    fn a_link_is_filtered_at_the_sender_if_chaos_cannot_use_the_firewall_of_the_receiver() {
         let mut nodes = nodes(three_machines);
         nodes[1].has_firewall = false;
         nodes[2].has_firewall = false;
@@ -190,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_with_the_same_address_cannot_be_separated() {
+    fn firewall_rules_are_refused_for_nodes_that_share_an_ip_address() {
         let nodes = nodes(|_, _| ["127.0.0.1".into(), "127.0.0.1".into()]);
         assert!(shown(&nodes, (0, 1)).unwrap_err().contains("have the same address, 127.0.0.1"));
     }

@@ -1,4 +1,5 @@
-//! The connection to the agent of one node, through the node's `run` command.
+//! The connection to the chaos agent on a deployed node's host: the standard input and output of
+//! the node's `run` command, such as `ssh db1 sudo`.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, Write as _};
@@ -15,15 +16,15 @@ use crate::exit::{Failure, Reply};
 
 /// How long a host may be silent before it counts as lost. Its agent sends a line every second.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// How long an agent that is alive may take for a request. systemd gives a node five minutes to
-/// start.
+/// How long to wait for a reply from an agent that still sends heartbeats. Starting a node may take
+/// the five minutes that systemd allows.
 const REPLY_WAIT: Duration = Duration::from_secs(360);
-/// The longest line that is read from an agent.
+/// The maximum length of a line that is read from an agent, in bytes.
 const LINE_LEN_MAX: u64 = 16 << 20;
-/// The number of bytes of the command's error output that a message quotes.
+/// The maximum number of bytes that an error message quotes from the `run` command's stderr.
 const QUOTED_LEN_MAX: u64 = 1000;
 
-/// A running agent. Dropping the session ends the agent, but not its faults.
+/// A connection to a running agent. Dropping it ends the agent, but leaves its faults active.
 pub(super) struct Session {
     command: Child,
     shared: Arc<Shared>,
@@ -33,14 +34,15 @@ pub(super) struct Session {
 
 /// What a session shares with the thread that reads from its agent.
 struct Shared {
-    /// The agent's input, until the session ends.
+    /// The agent's standard input, or `None` once the session has been dropped.
     input: Mutex<Option<ChildStdin>>,
-    /// When the agent has sent its last line, or `None` if its output has ended.
+    /// When the agent's last heartbeat arrived (at first, when the session began), or `None` if its
+    /// output has ended.
     heard: Mutex<Option<Instant>>,
 }
 
 impl Session {
-    /// Runs a command that starts an agent.
+    /// Starts an agent by running the command line `words`, and connects to it.
     pub(super) fn start(words: &[String]) -> std::io::Result<Session> {
         let errors = tempfile::tempfile()?;
         // Without our terminal, Ctrl-C does not end the command, which is needed for healing, and
@@ -61,13 +63,13 @@ impl Session {
         Ok(Session { command, shared, replies, errors })
     }
 
-    /// Sends a line to the agent. If that fails, `receive` says why.
+    /// Sends `message` to the agent as a line of JSON. If that fails, `receive` says why.
     pub(super) fn send(&self, message: &impl Serialize) {
         self.shared.write(&serde_json::json!(message).to_string());
     }
 
-    /// Waits for the reply to the oldest unanswered request. The outer error says why the agent is
-    /// gone, and the inner one is the agent's own.
+    /// Waits for the reply to the oldest unanswered request. The outer error means that the agent
+    /// has exited or timed out. The inner error is one that the agent has sent as its reply.
     pub(super) fn receive(&mut self) -> Result<Result<Value, Failure>, String> {
         let began = Instant::now();
         loop {
@@ -94,7 +96,8 @@ impl Session {
         self.shared.heard.lock().is_some_and(|heard| heard.elapsed() > SILENCE_MAX)
     }
 
-    /// Returns what the command has said before its output ended.
+    /// Returns why the agent's command has ended, for an error message: the beginning of its
+    /// stderr, or advice to upgrade if the host's chaos is too old.
     fn last_words(&mut self) -> String {
         let mut bytes = Vec::new();
         let mut errors = &self.errors;

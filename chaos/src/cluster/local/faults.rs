@@ -106,8 +106,8 @@ impl Hosts for Local {
 }
 
 impl Local {
-    /// Runs `work` on fault `id`, which is not in the list meanwhile. So the policies of its links
-    /// are computed from the other faults.
+    /// Runs `work` on fault `id`, which is taken out of `self.held` meanwhile, so that `policy_of`
+    /// sees only the other faults. Returns an empty effect if there is no such fault.
     fn with_held(
         &mut self,
         id: u64,
@@ -158,8 +158,9 @@ impl Local {
         Ok(Affected::Clients { hosts, is_paused: fault == Pause })
     }
 
-    /// Applies `skew` to the clock of node `at`. The node is restarted if that needs other
-    /// libfaketime settings than it was started with, as a change of speed does.
+    /// Applies `skew` to the clock of node `at`. If that changes the node's libfaketime settings,
+    /// as a new clock speed does, the node is restarted, and the kill and downtime are added to
+    /// `done`.
     fn set_clock(&mut self, at: usize, skew: Skew, done: &mut Effect) -> Result<(), Failure> {
         let node = &mut self.nodes[at];
         let before = node.clock.clone();
@@ -220,7 +221,8 @@ impl Local {
         Ok(effect)
     }
 
-    /// Kills or restarts the nodes of crash loops that are due.
+    /// Advances the crash loops: each node whose next step is due is killed if it runs, and started
+    /// if it is down.
     fn turn_crash_loops(&mut self) -> Result<(), Failure> {
         let now = Instant::now();
         for number in 0..self.held.len() {
@@ -256,8 +258,8 @@ impl Local {
         Ok(())
     }
 
-    /// Applies a process fault to the nodes in `hosts`. A node is listed as affected whenever it
-    /// may have been changed, so that it can be restored after an error, too.
+    /// Applies a process fault to the nodes in `hosts`. Every node that may have been changed is
+    /// listed in `held.affected`, so that it can be restored even after an error.
     fn break_nodes(
         &mut self,
         held: &mut Held,
@@ -364,7 +366,8 @@ impl Local {
         Ok(killed)
     }
 
-    /// Starts these nodes, and removes each from the list once it runs.
+    /// Starts `nodes`, removing each from the list once it has started, and adds their downtime to
+    /// `done`.
     fn start_all(&mut self, nodes: &mut Vec<usize>, done: &mut Effect) -> Result<(), Failure> {
         while let Some(at) = nodes.first().copied() {
             done.down_ms += self.start_if_down(at)?;
@@ -373,7 +376,8 @@ impl Local {
         Ok(())
     }
 
-    /// Starts a node, unless it runs. Returns how long it was down, in milliseconds, at least 1.
+    /// Starts node `at` if it is down. Returns its downtime in milliseconds, which is at least 1,
+    /// or 0 if the node was not down.
     pub(super) fn start_if_down(&mut self, at: usize) -> Result<u64, Failure> {
         let Some(since) = self.nodes[at].down_since() else { return Ok(0) };
         self.start_node(at)?;
@@ -397,13 +401,14 @@ impl Local {
         Ok(Affected::Links { links: links.to_vec(), policy, before })
     }
 
-    /// Returns the combined policy of all active faults on a link.
+    /// Returns the combination of all active network faults on the link from host `from` to host
+    /// `to`.
     fn policy_of(&self, from: usize, to: usize) -> Policy {
         policy_of((from, to), self.held.iter().map(|held| &held.change))
     }
 
-    /// Restores everything that a fault still affects. After an error it can be called again, and
-    /// continues.
+    /// Undoes the fault `held` by restoring the nodes, files and links that it still affects. After
+    /// an error, another call continues where this one stopped.
     fn release(&mut self, held: &mut Held) -> Result<(), Failure> {
         if let Affected::Links { links, .. } = &held.affected {
             let effect = self.effect_until_now(held)?;
@@ -478,8 +483,8 @@ impl Local {
     }
 }
 
-/// Returns the `Affected` value with which a process fault on `hosts` starts. It tracks what must
-/// be restored when the fault is healed.
+/// Returns the initial record of what must be restored when the process fault `fault` on `hosts` is
+/// healed.
 fn affected_by(fault: ProcessFault, hosts: &[usize]) -> Affected {
     let now = Instant::now();
     match fault {
@@ -508,7 +513,7 @@ fn unsupported(error: std::io::Error) -> Failure {
     Exit::Unsupported.with_message(error)
 }
 
-/// A fault that is in force on the hosts of a local cluster.
+/// An active fault of a local cluster, with what is needed to measure and undo it.
 #[derive(Debug)]
 pub(super) struct Held {
     id: u64,
@@ -533,7 +538,7 @@ enum Affected {
     Down {
         nodes: Vec<usize>,
     },
-    /// Paused nodes, each with the time at which it stopped.
+    /// Paused nodes, each with the time at which it was paused.
     Stopped {
         nodes: Vec<(usize, Instant)>,
     },

@@ -185,7 +185,8 @@ impl Node {
         })
     }
 
-    /// Runs `kvnode init --join` with the addresses of members, separated by commas.
+    /// Runs `kvnode init --join` for this node. `members` holds the peer addresses of existing
+    /// members, separated by commas.
     pub(super) fn join(
         &self,
         processes: &Processes,

@@ -1,4 +1,4 @@
-//! The removal of members, which is injected like a fault.
+//! The fault `remove`, which removes members from a local cluster as an operator would.
 
 use std::time::Duration;
 
@@ -9,14 +9,15 @@ use super::Local;
 use super::damage::{Damage, DamageKind};
 use crate::exit::{Exit, Failure};
 
-/// How long a membership change may take. It is longer than an election.
+/// The timeout of a membership change. It leaves time for an election.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);
 /// How long new members may take to become voters.
 const VOTERS_WAIT: Duration = Duration::from_secs(20);
 
 impl Local {
-    /// Removes a running member. Its process keeps running. A removal that has or may have happened
-    /// is added to `damages`.
+    /// Removes node `at` from the cluster's members, but leaves its process running. Unless the
+    /// removal has certainly failed, it is recorded in `damages`, so that healing adds the node
+    /// again.
     pub(super) fn remove(&mut self, at: usize, damages: &mut Vec<Damage>) -> Result<(), Failure> {
         let name = self.nodes[at].name.clone();
         let removed = self

@@ -132,7 +132,7 @@ fn a_read_only_client_dials_the_leader_only_if_reads_at_a_follower_are_slow() {
 }
 
 #[test]
-fn a_reader_of_the_log_dials_the_leader_although_its_follower_is_fast() {
+fn a_client_that_reads_the_log_connects_to_the_leader_even_if_a_follower_answers_quickly() {
     let mut script = Script::new(&["n1:1"]);
     script.submit(crate::requests::log(None).into());
     script.welcome("n1:1", Some(3));

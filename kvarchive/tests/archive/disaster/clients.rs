@@ -1,5 +1,6 @@
-//! The clients that write during the faults. Each is a user of its own, and records what its writes
-//! must have done. They repeat a request until it is answered, so no outcome stays unknown.
+//! The clients that write during the faults. Each logs in as a separate user, and records the
+//! expected effect of its writes. They retry a request until it is answered, so no outcome stays
+//! unknown.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,8 @@ use crate::facts::{self, Facts, Item};
 /// The timeout of a request. It is far longer than any fault.
 const TIMEOUT: Duration = Duration::from_secs(200);
 
-/// How many of its own writes a client looks back, for a revert or a read of an old revision.
+/// How many of its latest writes a client chooses from, when it picks a past position to revert to
+/// or read at.
 const LOOK_BACK_MAX: usize = 200;
 
 /// The TTL of a lease that does not expire during a test.
@@ -29,7 +31,7 @@ const EXPIRING_KEY: &str = "expiry/key";
 /// One round of a client's work, which makes one write at most.
 type Round = fn(&mut Client);
 
-/// The clients' names, with the round of work that each repeats.
+/// Each client's name, which is also its user's, with the function that the client calls in a loop.
 const KINDS: [(&str, Round); 6] = [
     ("plain", Client::write_key),
     ("txn", Client::transact),
@@ -41,17 +43,19 @@ const KINDS: [(&str, Round); 6] = [
 
 pub(super) struct Client {
     recording: Recording,
-    /// The client's items after its last write.
+    /// The keys, leases and users that this client's writes so far must have left in the cluster.
     facts: Facts,
     round: Round,
-    /// The last point at which a short lease was known to exist, while it has not been seen to end.
+    /// The last time and position at which the client knew its short-lived lease to exist. `None`
+    /// if it has no such lease, or has seen it expire.
     alive: Option<Point>,
     clerk: Clerk,
     kvcli_args: Vec<String>,
     random: fastrand::Rng,
 }
 
-/// Adds the users, and returns their clients. From now on `cluster` runs `kvcli` as the admin.
+/// Adds a user for each of [`KINDS`], and returns their clients. Also makes `cluster` run `kvcli`
+/// as the admin `root`.
 pub(super) fn prepare(cluster: &mut Cluster, random: &mut fastrand::Rng) -> Vec<Client> {
     let mut clients = Vec::new();
     for (name, round) in KINDS {
@@ -87,7 +91,7 @@ pub(super) fn token_file(cluster: &Cluster, user: &str) -> PathBuf {
     cluster.path().join(format!("{user}.token"))
 }
 
-/// Returns the only key whose lease is left to expire.
+/// Returns the only key in this test that is attached to a lease short enough to expire.
 pub(super) fn expiring_key() -> Item {
     Item::Key(EXPIRING_KEY.to_owned())
 }
@@ -121,8 +125,8 @@ impl Client {
         self.record(began_ms, position, vec![(Item::Key(key), new)]);
     }
 
-    /// Writes two keys in a transaction that also reads an old revision. A replay without the key
-    /// history would refuse it.
+    /// Writes two keys in a transaction that also reads at a past position. That read checks that
+    /// the archive's replay has the key history, without which the transaction would fail.
     fn transact(&mut self) {
         let keys = [self.random_key(), "txn/last".to_owned()];
         let value = self.new_value();
@@ -139,7 +143,8 @@ impl Client {
         self.record(began_ms, position, changes.collect());
     }
 
-    /// Mostly writes a key, and sometimes reverts all of the client's keys.
+    /// Usually writes a key, but about one time in 20 reverts all of the client's keys to a recent
+    /// position.
     fn write_and_revert(&mut self) {
         let Some(count) = self.random_past().filter(|_| self.random.u8(..20) == 0) else {
             return self.write_key();
@@ -183,7 +188,8 @@ impl Client {
         self.record_between(earliest, latest, ended.map(|item| (item, None)).collect());
     }
 
-    /// Writes a key with a short lease, or looks whether that has expired.
+    /// Writes a key with a 2-second lease. If such a key is already written, reads it instead, and
+    /// records the expiry once the key is gone.
     fn watch_expiry(&mut self) {
         if let Some(alive) = self.alive.take() {
             let began_ms = now_ms();
@@ -214,7 +220,7 @@ impl Client {
         self.record_between(alive, gone, changes);
     }
 
-    /// Adds a user, gives it a role, or removes it.
+    /// In about one call of ten, adds a user, grants it a role, or removes it.
     fn manage_user(&mut self) {
         // Each round starts a process, so there are fewer.
         if self.recording.len() > 0 && self.random.u8(..10) > 0 {
@@ -244,19 +250,20 @@ impl Client {
         Item::Lease { user: self.recording.name.to_owned(), id }
     }
 
-    /// Returns the number of writes that the client had made at a recent moment, if it has any.
+    /// Picks one of the client's recent writes at random, and returns its number, counted from 1.
+    /// Returns `None` if the client has not written yet.
     fn random_past(&mut self) -> Option<usize> {
         let len = self.recording.len();
         (len > 0).then(|| len - self.random.usize(..len.min(LOOK_BACK_MAX)))
     }
 
-    /// Returns the present point. A write that follows is later, and one before is not.
+    /// Returns the current time and the cluster's current position, which it learns from a read.
     fn now(&self) -> Point {
         let position = self.clerk.get(format!("{}/any", self.recording.name)).unwrap().position.0;
         Point { time_ms: now_ms(), position }
     }
 
-    /// Makes and records a write with `kvcli`.
+    /// Runs `kvcli ARGS`, which must make one write, and records `changes` as that write's effect.
     fn kvcli(&mut self, args: &str, changes: Changes) {
         let mut command = kvcli_command(&self.kvcli_args);
         command.args(["-o", "json"]).args(args.split(' '));
@@ -266,7 +273,7 @@ impl Client {
         self.record(began_ms, Index(output["position"].as_u64().unwrap()), changes);
     }
 
-    /// Records a write that has just been acknowledged.
+    /// Records a write that was sent at `began_ms`, and has just been acknowledged at `position`.
     fn record(&mut self, began_ms: u64, Index(position): Index, changes: Changes) {
         let earliest = Point { time_ms: began_ms, position };
         self.record_between(earliest, Point { time_ms: now_ms(), position }, changes);

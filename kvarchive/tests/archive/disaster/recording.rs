@@ -1,21 +1,22 @@
-//! What a client has seen of its own writes, and the states that fit it. No two clients change the
-//! same item, and each waits for one write before the next. So at any moment, a client's items must
-//! be as after some number of its writes.
+//! Records each client's writes, and checks extracted backups against them. No two clients change
+//! the same key, lease or user, and each waits for one write before the next. So at any moment, a
+//! client's items must be the result of its first N writes, for some N.
 
 use crate::facts::{Backup, Facts, Item};
 
 /// The writes of one client, in order.
 pub(super) struct Recording {
-    /// The client's name. Its keys and the users that it adds begin with that, and its leases
-    /// belong to the user of that name.
+    /// The client's name, which is the prefix of its keys and of the users that it adds. Its leases
+    /// belong to the user of this name.
     pub(super) name: &'static str,
     pub(super) writes: Vec<Write>,
 }
 
-/// The new descriptions of some items. `None` means that the item is removed.
+/// The effect of a write: each key, lease or user that it changed, with the new content as in
+/// [`Facts`], or `None` if it was removed.
 pub(super) type Changes = Vec<(Item, Option<String>)>;
 
-/// A write that has taken effect at some point from `earliest` to `latest`.
+/// A recorded write, which took effect between `earliest` and `latest`, inclusive.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) earliest: Point,
@@ -23,7 +24,7 @@ pub(super) struct Write {
     pub(super) changes: Changes,
 }
 
-/// A time and a position in the log.
+/// A moment of the test run, given both as a wall-clock time and as a log position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Point {
     pub(super) time_ms: u64,
@@ -38,7 +39,8 @@ pub(super) enum Moment {
 }
 
 impl Point {
-    /// The latest point of an expiry that the client has not seen any more.
+    /// A point after all others. It is the `latest` bound of a lease's expiry if the client stopped
+    /// before it saw the expiry.
     pub(super) const NEVER: Point = Point { time_ms: u64::MAX, position: u64::MAX };
 }
 
@@ -47,7 +49,7 @@ impl Recording {
         self.writes.len()
     }
 
-    /// Returns the client's items after its first `count` writes.
+    /// Returns the keys, leases and users that result from the client's first `count` writes.
     pub(super) fn facts_after(&self, count: usize) -> Facts {
         let mut facts = Facts::new();
         for write in &self.writes[..count] {
@@ -63,8 +65,9 @@ impl Recording {
         }
     }
 
-    /// Returns the number of this client's writes that a backup includes. Panics if its items fit
-    /// no number that is possible at its position.
+    /// Returns how many of this client's writes `backup` includes. Panics unless the client's items
+    /// in the backup are the result of a number of writes that is possible at the backup's
+    /// position.
     fn count_in(&self, backup: &Backup) -> usize {
         let mut found = backup.facts.clone();
         found.retain(|item, _| self.owns(item));
@@ -94,9 +97,10 @@ pub(super) fn apply(facts: &mut Facts, changes: &Changes) {
 /// Checks that a backup has every write that was acknowledged before `moment`, and none that began
 /// after it.
 ///
-/// There is one exception. A leader dates a write with the beginning of the turn of its event loop,
-/// and may read the request later in that turn. That can happen only to a client's first write
-/// after the moment, since a commit takes another turn. Returns how much later such writes began.
+/// There is one exception. A leader timestamps a write with the start of the current turn of its
+/// event loop, but may read the request later in that turn. So a client's first write after
+/// `moment` may be included; its second cannot be, since a commit takes another turn. Returns, for
+/// each such write, how many milliseconds after `moment` it began.
 pub(super) fn compare(recordings: &[Recording], backup: &Backup, moment: Moment) -> Vec<u64> {
     let is_known = |item: &Item| {
         recordings.iter().any(|it| it.owns(item) || *item == Item::User(it.name.to_owned()))
@@ -124,7 +128,8 @@ pub(super) fn compare(recordings: &[Recording], backup: &Backup, moment: Moment)
     early_ms
 }
 
-/// Returns the time from the first to the last acknowledgement of a write after `position`.
+/// Returns how many milliseconds of writes a restore at `position` loses: the time between the
+/// first and the last acknowledgement of the writes after it.
 pub(super) fn lost_ms(recordings: &[Recording], position: u64) -> u64 {
     let writes = recordings.iter().flat_map(|recording| &recording.writes);
     let lost = writes.filter(|it| position < it.earliest.position && it.latest.time_ms < u64::MAX);

@@ -47,7 +47,7 @@ pub(super) fn page(
     Ok(ask_for_page(requests::range(read, stale), settings)?.page)
 }
 
-/// Runs the request for any page of a range, and strips the namespace from its keys.
+/// Requests the first or a later page of a range, and strips the namespace from the returned keys.
 fn ask_for_page(request: TypedRequest<Page>, settings: &Settings) -> Result<Page, Failure> {
     let mut answer = ask(request, settings)?;
     settings.namespace.strip(&mut answer.page.records);

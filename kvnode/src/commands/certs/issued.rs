@@ -1,5 +1,6 @@
-//! Keeps a copy of each certificate, as `issued/FILE/SERIAL.crt`. A certificate stays valid after
-//! its renewal, so it must remain possible to revoke it, and to find the key of a revoked one.
+//! Keeps a copy of each issued certificate, as `issued/FILE/SERIAL.crt`, where `FILE` is a name
+//! such as `node-n1`. An old certificate stays valid after its renewal, so it must remain possible
+//! to revoke it, and to find the public key of a revoked one.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -11,8 +12,9 @@ use crate::exit::{Exit, Failure, OrExit};
 
 const DIRECTORY: &str = "issued";
 
-/// Keeps the `new` certificate of `file`, and the one that it is about to replace, which may come
-/// from an earlier version or another tool.
+/// Saves copies of `new` and of the certificate `FILE.crt` that it will replace in `issued/FILE/`,
+/// so that both can be revoked later. The old one may have no copy yet, if another tool or an
+/// earlier version issued it.
 pub(super) fn keep(dir: &Path, file: &str, new: &rcgen::Certificate) -> Result<(), Failure> {
     let copies = dir.join(DIRECTORY).join(file);
     std::fs::create_dir_all(&copies)
@@ -29,7 +31,7 @@ pub(super) fn keep(dir: &Path, file: &str, new: &rcgen::Certificate) -> Result<(
     save(new.der(), &new.pem())
 }
 
-/// Returns the paths of all copies.
+/// Returns the paths of all certificates that are saved under `issued/` in `dir`.
 pub(super) fn all(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let issued = dir.join(DIRECTORY);
     let entries = match issued.read_dir() {

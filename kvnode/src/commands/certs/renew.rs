@@ -1,5 +1,5 @@
-//! `kvnode certs renew`: issues certificates again, with the names, purposes and keys that they
-//! have.
+//! `kvnode certs renew`: reissues certificates with a new validity period, but with the same names,
+//! purposes and private keys.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,21 +12,21 @@ use super::revoked::{self, RevokedKeys};
 use super::{Subject, ca_key, files_in, parse_key, sign};
 use crate::exit::{Exit, Failure, OrExit, say, warn};
 
-/// The beginnings of the names of the files that `kvnode certs` issues.
+/// The file name prefixes of the node, client and server certificates that `kvnode certs` issues.
 const KINDS: [&str; 3] = ["node-", "client-", "server-"];
 
-/// What is to be done with one certificate.
+/// The decision whether to renew one certificate.
 enum Plan {
     Renew { subject: Subject, key: Box<KeyPair> },
     NotDue,
     Revoked,
 }
 
-/// Renews the certificates with these `names`, or all if there are none. With `within`, it renews
-/// only those that expire that soon.
+/// Renews the certificates in `dir` that `names` lists, or all if `names` is empty. With `within`,
+/// only those that expire within that time are renewed.
 ///
-/// One that cannot be renewed does not hold up the others, which would expire too, but makes the
-/// command fail at the end. A revoked one does that only if it was named.
+/// If a certificate cannot be renewed, the others still are, and the command fails at the end. A
+/// revoked certificate is skipped with a warning, or counts as a failure if it is in `names`.
 pub(super) fn renew(dir: &Path, names: &[String], within: Option<Duration>) -> Result<(), Failure> {
     let ca_key = ca_key(dir)?;
     let revoked = RevokedKeys::in_dir(dir)?;
@@ -58,7 +58,8 @@ pub(super) fn renew(dir: &Path, names: &[String], within: Option<Duration>) -> R
     Ok(())
 }
 
-/// Returns the certificates in `dir` that `names` asks for, as file names without an extension.
+/// Returns the base names, such as `node-n1`, of the certificates to consider for renewal: `names`,
+/// or all in `dir` if `names` is empty. Fails if one of `names` is not in `dir`.
 fn select(dir: &Path, names: &[String]) -> Result<BTreeSet<String>, Failure> {
     let all: BTreeSet<String> = files_in(dir, &["crt", "pem"])?
         .iter()

@@ -1,5 +1,6 @@
-//! Finds the keys of revoked certificates. A revocation list names a certificate, not its key, so a
-//! new certificate for the same key would let its thief in again.
+//! Finds the public keys of revoked certificates, so that they are not signed again. A revocation
+//! list names a certificate, not its key, so a new certificate for a stolen key would let the thief
+//! in again.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,8 +14,8 @@ use crate::exit::{Exit, Failure};
 pub(super) struct RevokedKeys(BTreeSet<Vec<u8>>);
 
 impl RevokedKeys {
-    /// Compares all certificates in `dir`, including replaced ones, with all revocation lists
-    /// there. Fails if the lists in `ca.crt` cannot be read.
+    /// Collects the public keys of all certificates in `dir`, including replaced ones, that a
+    /// revocation list in `dir` names. Fails if the lists in `ca.crt` cannot be read.
     pub(super) fn in_dir(dir: &Path) -> Result<RevokedKeys, Failure> {
         let mut revocations = lists_of_ca(dir)?;
         let mut certificates = Vec::new();
@@ -39,8 +40,9 @@ fn lists_of_ca(dir: &Path) -> Result<Revocations, Failure> {
     Ok(revocations)
 }
 
-/// Fails if replacing `FILE.pem` would undo a revocation, because the new file gets only the lists
-/// in `ca.crt`. The lists of a CA that is no longer trusted may go.
+/// Fails if `FILE.pem` revokes certificates that `ca.crt` does not. Replacing the file would undo
+/// those revocations, because the new one gets only the revocation lists in `ca.crt`. Lists of a CA
+/// that is not in `ca.crt` are ignored.
 pub(super) fn check_lists_are_kept(dir: &Path, file: &str) -> Result<(), Failure> {
     let path = dir.join(format!("{file}.pem"));
     let mut present = Revocations::default();
@@ -62,7 +64,7 @@ pub(super) fn check_lists_are_kept(dir: &Path, file: &str) -> Result<(), Failure
     Ok(())
 }
 
-/// Returns the message that explains why the certificate `file` is not renewed.
+/// Returns the error message for an attempt to renew the revoked certificate `file`.
 pub(super) fn refusal(dir: &Path, file: &str) -> String {
     format!(
         "{file} is revoked, and a renewal would keep its key. For a certificate with a new key, \

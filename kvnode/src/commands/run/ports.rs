@@ -1,5 +1,5 @@
-//! Opens the listening sockets of a node. At boot an address may be configured after the node has
-//! started, so it waits for addresses that this machine lacks.
+//! Opens the listening sockets of a node. If this machine lacks a listen address, the node waits
+//! for it, because at boot the network may be configured after the node has started.
 
 use std::cmp::Reverse;
 use std::io;
@@ -22,9 +22,9 @@ use crate::server::{Listener, notify};
 
 /// Interval of retries while this machine does not have the listen address yet.
 const RETRY_MS: u16 = 1000;
-/// How long the package's service waits for an address before it exits. That fails the `systemctl
-/// start` of a person who has mistyped the address, and systemd keeps starting the node in case the
-/// address is only late.
+/// How long a node that runs as the systemd service `kvnode@NAME` waits for a missing listen
+/// address before it exits. Exiting makes `systemctl start` fail if the address is mistyped, and
+/// systemd restarts the node in case the address is only late.
 const SERVICE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A listening socket, and the address that is advertised for it.
@@ -37,15 +37,16 @@ pub(crate) struct Port {
 /// All listening sockets of a node.
 pub(crate) struct Ports {
     pub(crate) client: Port,
-    /// `None` for an empty node that has not been told its address for peers.
+    /// The port for other nodes, or `None` if a node with an empty data directory has no peer
+    /// address configured.
     pub(crate) peer: Option<Port>,
     pub(crate) http: Option<Port>,
     /// The reasons why other machines cannot connect to these ports, the worst first.
     pub(crate) faults: Vec<String>,
 }
 
-/// Opens all listening sockets of the node in `dir`, and logs what is remarkable about their
-/// addresses. Returns `None` if a signal stops the node while it waits for one.
+/// Opens all listening sockets of the node whose data is in `dir`, and logs notes and warnings
+/// about their addresses. Returns `None` if a signal stops the node while it waits for an address.
 ///
 /// Fails if other machines could reach a port without TLS, unless `--insecure` allows that.
 pub(crate) fn open_ports(
@@ -139,7 +140,8 @@ fn listen(
     Ok(Some(Port { listener, advertised, remarks: planner.remarks(settings, &plan) }))
 }
 
-/// Opens the socket of `plan`, or else that of its fallback. Also returns the plan that has worked.
+/// Listens on the socket address of `plan`. If that is a wildcard chosen for a host name and its
+/// port is in use, listens only on the name's own address. Also returns the plan that was used.
 fn bind(plan: &Plan) -> io::Result<(Listener, Plan)> {
     match (Listener::bind(plan.socket), plan.narrowed()) {
         (Err(error), Some(narrowed)) if error.kind() == io::ErrorKind::AddrInUse => bind(&narrowed),

@@ -27,8 +27,9 @@ pub(crate) struct Exchange {
     /// When the request was passed to the node or, before that, when the exchange began.
     pub(crate) since: Instant,
     pub(crate) ask: HttpRequestKind,
-    /// A log position that the client has named. If it is set, a linearizable read comes before
-    /// `ask`, and must show that the log has reached this position.
+    /// A log position from the client's request (`since` or a lock's token) that is not verified
+    /// yet. While it is set, `ask` waits for a linearizable read to show that the log has reached
+    /// it.
     pub(super) unconfirmed: Option<Index>,
     /// Whether the connection has yet to send the complete head of its first request.
     pub(crate) is_new: bool,
@@ -76,9 +77,11 @@ pub(crate) enum HttpRequestKind {
     Write {
         command: Vec<u8>,
         subject: Subject,
-        /// Whether the client has named a position from before its first attempt.
+        /// Whether the request has the parameter `since`, a log position from before the client's
+        /// first attempt at this write.
         has_since: bool,
-        /// The session of a write without an idempotency key.
+        /// The session borrowed from the pool for this write, or `None` if the write has an
+        /// idempotency key or has been answered.
         pooled: Option<BusySession>,
     },
     /// Asks whether the client with `token` holds a lock, and waits up to `wait_ms` until it does.
@@ -140,7 +143,8 @@ impl Exchange {
         }
     }
 
-    /// Returns what to ask the node next.
+    /// Returns the next request to send to the node: a read of the log position while `unconfirmed`
+    /// is set, and otherwise the request for `ask`.
     pub(crate) fn request(&self) -> Request<'_> {
         match self.unconfirmed {
             Some(_) => Request::Read(Query::position(false)),
@@ -407,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_whose_since_is_ahead_of_its_node_is_sent_once_the_node_has_caught_up() {
+    fn a_write_whose_since_position_is_ahead_of_the_node_is_sent_once_the_node_has_caught_up() {
         let mut exchange = Exchange::new(Instant::now());
         exchange.ask = write(vec![1]);
         exchange.unconfirmed = Some(Index(9));

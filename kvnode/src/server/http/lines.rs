@@ -52,7 +52,8 @@ impl<'a> Line<'a> {
         line.field("version", version)
     }
 
-    /// Adds the id of a lease, with the fields of [`documents::LeaseFields`].
+    /// Adds the id of `lease`, if there is one, as the number `lease` and as the string `lease_id`,
+    /// like [`documents::LeaseFields`].
     fn lease(self, lease: Option<LeaseId>) -> Self {
         self.optional("lease", lease.map(|lease| lease.0))
             .optional("lease_id", lease.map(|lease| lease.to_string()))

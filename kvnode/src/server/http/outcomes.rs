@@ -1,4 +1,5 @@
-//! The responses to writes that the cluster has executed, and to questions about a lock.
+//! Builds the HTTP responses to writes that the cluster has executed, and to requests for the state
+//! of a lock.
 
 use documents::{Granted, LeaseFields, TxnResult};
 use raft::Index;
@@ -8,7 +9,7 @@ use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, W
 use super::refusal::{no_such_key, no_such_lease, too_long};
 use super::response::Response;
 
-/// What a write is about, as far as its response depends on that.
+/// The kind of an HTTP write, which decides how its outcome is turned into a response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject {
     Key {
@@ -18,7 +19,7 @@ pub(crate) enum Subject {
     Txn,
     NewLease,
     NewClaim(NewLease),
-    /// A renewal, a revocation or a release, whose success needs no body.
+    /// A lease's renewal or revocation, or a lock's release. On success the response has no body.
     Other,
 }
 
@@ -36,7 +37,8 @@ struct Claim {
     lease: Option<LeaseFields>,
 }
 
-/// Returns the response to a write. It depends only on the arguments, so a retry gets the same.
+/// Returns the HTTP response to an executed write. `reads` are the results of a transaction's
+/// reads. The response depends only on the arguments, so a retry gets the same one.
 pub(super) fn written(
     subject: Subject,
     written: &Written,
@@ -67,7 +69,8 @@ pub(super) fn written(
     response.with_version(written.version().unwrap_or(0)).with_position(position)
 }
 
-/// Returns the response that tells the client with `token` whether it holds its lock.
+/// Returns the response to `GET /locks/NAME` for the claim with the fencing token `token`: 200 if
+/// it holds the lock, 202 if it is waiting, and 404 if it has ended.
 pub(super) fn claim(token: Index, state: ClaimState) -> Response<'static> {
     let held = match state {
         ClaimState::Held | ClaimState::Unwanted => true,
@@ -83,8 +86,8 @@ impl Claim {
     }
 }
 
-/// Returns the status for a transaction. An `else` list gets 200, because it may have written, and
-/// a status from 400 to 499 promises that nothing has changed.
+/// Returns the HTTP status for the outcome of a transaction. One that ran its `else` list gets 200,
+/// because it may have written, and a status from 400 to 499 promises that nothing has changed.
 fn txn_status(outcome: WriteOutcome) -> &'static str {
     match outcome {
         WriteOutcome::Decided { .. } => "200 OK",

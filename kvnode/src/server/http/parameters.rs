@@ -1,4 +1,4 @@
-//! The parameters in the URL of a request. Each function fails with the response to send.
+//! Parses the query parameters of HTTP requests. An `Err` holds the error response to send.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) fn bad(why: &str) -> Response<'static> {
     Response::text("400 Bad Request", why)
 }
 
-/// Parses a parameter that is true if it is given without a value.
+/// Parses the boolean parameter `name`. It is true if given without a value, and false if absent.
 pub(super) fn flag(name: &str, value: Parameter) -> Result<bool, Response<'static>> {
     match value.map(|value| value.to_ascii_lowercase()).as_deref() {
         Some(b"" | b"1" | b"true") => Ok(true),
@@ -50,12 +50,13 @@ pub(super) fn duration(name: &str, value: &[u8]) -> Result<Duration, Response<'s
     parsed.ok_or_else(|| bad(&format!("{name} is a time with a unit, such as 30s")))
 }
 
-/// Parses a log position. A higher number could not be sent to the leader.
+/// Parses a log position. Returns `None` if it is not a number, or is too high to be encoded in a
+/// request to the leader.
 pub(super) fn position(digits: &[u8]) -> Option<Index> {
     number(digits).filter(|index| *index < TERM_AND_INDEX_LIMIT - 1).map(Index)
 }
 
-/// Parses the required parameter `token` of a lock.
+/// Parses the parameter `token`, the fencing token of a lock's claim. Fails if it is missing.
 pub(super) fn fencing_token(token: Parameter) -> Result<Index, Response<'static>> {
     let token = token.and_then(|token| position(&token));
     token.ok_or_else(|| bad("token is the number that POST /locks/NAME has returned"))
@@ -65,7 +66,8 @@ pub(super) fn lease_id(id: &[u8]) -> Result<LeaseId, Response<'static>> {
     number(id).map(LeaseId).ok_or_else(|| bad("the id of a lease is a positive number"))
 }
 
-/// Parses the parameters `ttl` and `lease`, which exclude each other.
+/// Parses the parameters `ttl`, which asks for a new lease, and `lease`, which names an existing
+/// one. Returns `None` if neither is given, and fails if both are.
 pub(super) fn new_lease(
     ttl: Parameter,
     lease: Parameter,

@@ -1,4 +1,5 @@
-//! Translates HTTP requests that read to queries. Each function fails with the response to send.
+//! Translates HTTP read requests into queries for the node. An `Err` holds the error response to
+//! send.
 
 use raft::Index;
 use wire::{At, EventsRead, Query, RangeRead};
@@ -38,7 +39,8 @@ pub(super) fn history(query: &str) -> Result<Task, Response<'static>> {
     lines(Query::Events(read), cut)
 }
 
-/// Handles `GET /leases`, or `GET /leases?id=ID` for the keys of one.
+/// Handles `GET /leases`, which lists all leases, and `GET /leases?id=ID`, which lists the keys of
+/// one lease.
 pub(super) fn leases(query: &str) -> Result<Task, Response<'static>> {
     let [Some(id)] = parameters(query, ["id"])? else {
         return lines(Query::Leases { after: 0 }, None);
@@ -71,7 +73,8 @@ fn moment(at: &[u8]) -> Result<At, Response<'static>> {
     })
 }
 
-/// Handles `GET /watch?prefix=P&since=N`, or `key=K` for one key. Without N it begins at `now`.
+/// Handles `GET /watch?prefix=P&since=N`, or `?key=K` to watch one key. Without `since` or a
+/// `Last-Event-ID` header, the watch starts at the log position `now`.
 pub(super) fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
     let [prefix, key, since] = parameters(head.query, ["prefix", "key", "since"])?;
     let keys = match (prefix, key) {
@@ -99,8 +102,8 @@ pub(super) fn get(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'stati
     Ok(Task::Request(HttpRequestKind::Get { query, known }))
 }
 
-/// Handles `GET /locks/NAME?token=N`, which tells whether a client holds its lock, or waits for
-/// that.
+/// Handles `GET /locks/NAME?token=N`, which tells whether the claim with that fencing token holds
+/// the lock. With the parameter `wait`, it waits up to that long for the claim to get the lock.
 pub(super) fn lock(query: &str, name: Vec<u8>) -> Result<Task, Response<'static>> {
     let [token, wait] = parameters(query, ["token", "wait"])?;
     let token = fencing_token(token)?;

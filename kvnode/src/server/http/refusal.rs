@@ -55,7 +55,8 @@ fn short_delay(reason: BusyReason) -> &'static str {
     }
 }
 
-/// Returns the response for a transaction whose part at `place` is invalid.
+/// Returns the error response for an invalid item of a transaction. `place` names the item, such as
+/// `checks[3]`, and precedes the message.
 pub(super) fn rejected_at(place: &str, reason: RejectedReason) -> Response<'static> {
     let response = rejected(reason);
     Response { body: [place.as_bytes(), b": ", &response.body].concat().into(), ..response }
@@ -111,7 +112,8 @@ pub(crate) fn unknown() -> Response<'static> {
     Response::text("504 Gateway Timeout", "unknown: it may have happened")
 }
 
-/// Returns the response for a retry that comes too late to learn the outcome of its write.
+/// Returns the 504 response for a retried write whose `since` position is so old that the cluster
+/// may have forgotten an earlier attempt. It tells the client not to retry again.
 pub(super) fn forgotten() -> Response<'static> {
     let why = "unknown: since is too old, so the cluster may have forgotten an earlier attempt. \
                This request will never run: read the keys to find out what has happened";

@@ -71,7 +71,8 @@ pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
     }
 }
 
-/// Splits a path into its route, and the decoded name for which the route has a `*`.
+/// Splits a path into its route and the percent-decoded name in it, for example `/kv/a` into
+/// `/kv/*` and `a`. A path that contains no key, lease id or lock name is its own route.
 fn split(path: &str) -> (&str, Vec<u8>) {
     for route in ["/kv/*", "/leases/*", "/locks/*"] {
         if let Some(name) = path.strip_prefix(route.trim_end_matches('*'))

@@ -13,7 +13,8 @@ use super::parameters::{Parameter, bad, position};
 use super::response::Response;
 use crate::server::limits::{HTTP_IDLE_SESSIONS_MAX, IDEMPOTENCY_KEY_LEN_MAX};
 
-/// What a client has sent so that it can repeat a write.
+/// The `Idempotency-Key` header and the `since` parameter of a write, with which the client can
+/// retry the write without it taking effect twice.
 #[derive(Debug)]
 pub(super) struct Idempotency {
     key: String,
@@ -22,7 +23,8 @@ pub(super) struct Idempotency {
 }
 
 impl Idempotency {
-    /// Checks the header `Idempotency-Key` and the parameter `since`, or fails with the response.
+    /// Parses the header `Idempotency-Key` and the parameter `since`. Returns `None` if the request
+    /// has neither, and fails with a 400 response if one is invalid, or `since` comes alone.
     pub(super) fn parse(
         key: Option<&str>,
         since: Parameter,
@@ -43,8 +45,9 @@ impl Idempotency {
         }
     }
 
-    /// Returns the id of this user's write, which is the same at every node and in every version.
-    /// `applied` is the node's present log position.
+    /// Returns the write id for `op` by `user`. Its session is a hash of the user, the idempotency
+    /// key and `op`, so a retry is recognised at every node and by every release. `applied`, the
+    /// node's current log position, stands in for a missing `since`.
     pub(super) fn write_id(&self, user: &str, op: &Op<'_>, applied: Index) -> WriteId {
         // Neither a name nor a header has a line feed.
         let mut identity = format!("{user}\n{}\n", self.key).into_bytes();
@@ -55,25 +58,27 @@ impl Idempotency {
     }
 }
 
-/// Returns the id of a write that is alone in its session, and whose first attempt comes after the
-/// log position `before`.
+/// Returns the id of write number `seq` of `session`, which has no other write pending. `before` is
+/// a log position from before the write's first attempt.
 fn only_write(session: SessionId, seq: u64, before: Index) -> WriteId {
     // With `before` itself, the write would be refused once the session that wrote there is
     // evicted, as happens when an idle hour ends.
     WriteId { session, birth_index: before.next(), seq, first_unanswered: seq }
 }
 
-/// The sessions for writes without an idempotency key. Each carries one write at a time. A new
-/// session for every write would evict those of all other clients within seconds.
+/// A pool of reusable sessions for HTTP writes without an idempotency key. Each session carries one
+/// write at a time. A new session for every write would make the cluster evict the sessions of all
+/// other clients within seconds.
 pub(crate) struct SessionPool {
     last_id: SessionId,
     idle: IdleSessions,
 }
 
-/// The sessions without a write, with the most recently used one last.
+/// The pooled sessions that have no write in progress, with the most recently used one last.
 type IdleSessions = Rc<RefCell<VecDeque<Session>>>;
 
-/// A session with the credentials of its clients. The cluster refuses it to other users.
+/// A pooled session, with the credentials for which it may be reused. The cluster would refuse it
+/// to other users.
 #[derive(Clone, Debug)]
 struct Session {
     id: SessionId,
@@ -82,8 +87,9 @@ struct Session {
     certificate: Option<String>,
 }
 
-/// A session that carries a write. It returns to the pool when it is dropped, even if the outcome
-/// is unknown: the next write then makes sure that a late copy of this one no longer runs.
+/// A session taken from the pool for one write. It returns to the pool when it is dropped, even if
+/// the write's outcome is unknown: the session's next write keeps a delayed copy of this one from
+/// running after it.
 #[derive(Debug)]
 pub(crate) struct BusySession {
     session: Session,
@@ -91,7 +97,7 @@ pub(crate) struct BusySession {
 }
 
 impl SessionPool {
-    /// Creates an empty pool. Its sessions get the ids after `random`.
+    /// Creates an empty pool, whose session ids count up from the random id `random`.
     pub(crate) fn new(random: SessionId) -> SessionPool {
         SessionPool { last_id: random, idle: IdleSessions::default() }
     }
@@ -117,8 +123,9 @@ impl SessionPool {
 }
 
 impl BusySession {
-    /// Returns the id of the write, given the node's present log position. That position is new for
-    /// each write, so a session that the cluster has evicted simply opens again.
+    /// Returns the id of this session's current write. The birth index is derived anew for each
+    /// write from `applied`, the node's current log position, so a session that the cluster has
+    /// evicted simply opens again.
     pub(super) fn write_id(&self, applied: Index) -> WriteId {
         only_write(self.session.id, self.session.last_seq, applied)
     }
@@ -138,9 +145,9 @@ impl Drop for BusySession {
 mod tests {
     use super::*;
 
-    /// A retry may reach a node of a later version.
+    /// A retry may reach a node of a later release, which must derive the same session id.
     #[test]
-    fn the_session_of_an_idempotency_key_matches_its_pinned_value() {
+    fn the_session_id_derived_from_an_idempotency_key_stays_the_same_across_releases() {
         let idempotency = Idempotency::parse(Some("key"), None).unwrap().unwrap();
         let write_id = idempotency.write_id("ann", &Op::incr(b"k", 1), Index(7));
         assert_eq!(write_id.session, SessionId(0x8851affea88e5a3e5cbc378faa020d29));
@@ -163,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pool_keeps_a_bounded_number_of_sessions_after_a_burst() {
+    fn the_pool_keeps_a_bounded_number_of_idle_sessions_after_many_concurrent_writes() {
         let mut pool = SessionPool::new(SessionId(0));
         let burst = (0..=HTTP_IDLE_SESSIONS_MAX).map(|_| pool.take(&Credentials::default()));
         drop(Vec::from_iter(burst));

@@ -1,5 +1,5 @@
-//! Translates HTTP requests that write to operations. Each function fails with the response to
-//! send.
+//! Translates HTTP write requests into operations for the node. An `Err` holds the error response
+//! to send.
 
 use documents::{TxnError, TxnRequest};
 use wire::{Condition, LeaseOp, LockOp, NewLease, Op, OwnedOp};
@@ -14,7 +14,7 @@ use super::refusal::{rejected, rejected_at};
 use super::response::Response;
 use super::sessions::Idempotency;
 
-/// A write as the head of its HTTP request describes it.
+/// An HTTP write request as parsed from its URL and headers, before its body is read.
 #[derive(Debug)]
 pub(crate) struct Write {
     action: Action,
@@ -24,11 +24,11 @@ pub(crate) struct Write {
 
 #[derive(Debug)]
 enum Action {
-    /// A write of one key. The body is its value.
+    /// A write of one key. The request body is the value to put or append.
     Key { key: Vec<u8>, verb: Verb, expected: Option<Condition<'static>> },
-    /// The body is a transaction in JSON.
+    /// A transaction, which the request body contains as JSON.
     Txn,
-    /// The URL has said everything, and the body must be empty.
+    /// An operation that the URL describes completely. The request body must be empty.
     Complete(OwnedOp),
 }
 
@@ -119,7 +119,8 @@ pub(super) fn unlock(head: &Head<'_>, name: Vec<u8>) -> Result<Task, Response<'s
     task(head, since, Subject::Other, Action::Complete(Op::Lock(op).into()))
 }
 
-/// Checks what all writes have in common.
+/// Returns the `Task::Write` for `action`, after parsing the idempotency key and `since`. Fails if
+/// these are invalid, or if a write other than of one key has `If-Match` or `If-None-Match`.
 fn task(
     head: &Head<'_>,
     since: Parameter,
@@ -134,7 +135,9 @@ fn task(
 }
 
 impl Write {
-    /// Completes the write with the body of its request, and passes the operation to `then`.
+    /// Builds the operation from this write and the request's `body`, and returns the result of
+    /// calling `then` with it. Fails with the error response if the body or the operation is
+    /// invalid.
     pub(super) fn with_op<T>(
         &self,
         body: &[u8],

@@ -8,11 +8,12 @@ use mio::net::TcpStream;
 use nix::errno::Errno;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage};
 
-/// Begins to connect to `peer`, for a node that listens for its peers on `own`.
+/// Starts a non-blocking connection to `peer`. `own` is the IP address on which this node listens
+/// for peers.
 ///
-/// Between machines, the routes choose the source address. On one machine the kernel would choose
-/// the peer's own address, so that no firewall or packet trace could tell the nodes apart. There,
-/// the connection comes from `own` instead.
+/// For a peer on another machine, the kernel chooses the source address. For a peer on this
+/// machine, the connection comes from `own`. The kernel would choose the peer's address there, so
+/// that no firewall or packet trace could tell the nodes apart.
 pub(crate) fn connect(own: IpAddr, peer: SocketAddr) -> io::Result<TcpStream> {
     if !is_neighbour(own, peer) {
         return TcpStream::connect(peer);
@@ -28,7 +29,8 @@ pub(crate) fn connect(own: IpAddr, peer: SocketAddr) -> io::Result<TcpStream> {
     }
 }
 
-/// Returns whether `peer` is another address of this machine, of the same kind as `own`.
+/// Returns whether `peer` is on this machine at an address other than `own`, and `own` can be the
+/// source of a connection to it: no wildcard, the same IP version, and both or neither on loopback.
 fn is_neighbour(own: IpAddr, peer: SocketAddr) -> bool {
     let address = peer.ip();
     let is_alike = own.is_ipv4() == address.is_ipv4() && own.is_loopback() == address.is_loopback();
@@ -56,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_routes_choose_the_source_address_for_a_peer_on_another_machine() {
+    fn a_node_leaves_the_source_address_to_the_kernel_for_a_peer_on_another_machine() {
         let far = "192.0.2.1:7217".parse().unwrap();
         for own in ["127.0.0.1", "192.0.2.2", "0.0.0.0", "::1"] {
             assert!(!is_neighbour(own.parse().unwrap(), far), "{own}");

@@ -10,7 +10,7 @@ use wire::address::Address;
 
 pub(crate) struct Resolved {
     pub(crate) address: Address,
-    /// All addresses found, or an error.
+    /// The socket addresses that `address` resolves to, or the error message of the lookup.
     pub(crate) outcome: Result<Vec<SocketAddr>, String>,
 }
 

@@ -29,8 +29,8 @@ pub(crate) struct SnapshotSender {
     /// The time until which reports of damage are ignored, because the snapshot has just been
     /// retaken.
     trusted_until_us: u64,
-    /// The number of chunks that may still be sent in this tick, or `None` if no client needs the
-    /// link.
+    /// The number of chunks that may still be sent in this tick, or `None` if there is no limit
+    /// because the links are idle.
     chunks_left: Option<u32>,
 }
 
@@ -63,8 +63,8 @@ impl Transfer {
     }
 }
 
-/// The window of a transfer on an otherwise idle link. It grows until chunks begin to queue, so a
-/// client that returns finds little in its way.
+/// The limit on the bytes in flight for a snapshot transfer on an otherwise idle link. It grows
+/// only until chunks begin to queue, so that a new client request is hardly delayed.
 #[derive(Default)]
 struct IdleWindow {
     bytes: u64,
@@ -76,13 +76,14 @@ struct IdleWindow {
 
 struct SentChunk {
     at_us: u64,
-    /// The bytes that were in flight then, including this chunk.
+    /// The bytes in flight when this chunk was sent, including the chunk itself.
     in_flight_bytes: u64,
 }
 
 impl IdleWindow {
-    /// Notes that the peer has the bytes before `offset`. If their last chunk has hardly queued,
-    /// the link has room for one more than were in flight with it. Otherwise these were too many.
+    /// Notes that the peer has confirmed the bytes before `offset`, and adjusts the window. If the
+    /// confirmed chunk was hardly delayed by queueing, the window grows to one chunk more than was
+    /// in flight when it was sent. Otherwise the window shrinks to one chunk less than that.
     fn confirm(&mut self, offset: u64, chunk_bytes: u64, now_us: u64) {
         let confirmed = self.sent.remove(&offset);
         self.sent.retain(|end, _| offset < *end);
@@ -259,7 +260,7 @@ mod tests {
         in_flight_max: usize,
     }
 
-    /// The link to a follower, and whether clients use the cluster.
+    /// The conditions of a simulated transfer: the link's speed, and whether clients are active.
     #[derive(Clone, Copy, Default)]
     struct Scene {
         round_trip_ticks: u64,
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_builds_no_long_queue_on_an_idle_thin_link() {
+    fn a_transfer_keeps_a_slow_idle_link_busy_with_at_most_two_chunks_in_flight() {
         // A chunk takes 20 ms, as with 100 Mbit/s.
         let thin = Scene { chunk_ticks: 2, ..Scene::default() };
         let sent = transfer(thin);

@@ -220,8 +220,8 @@ fn compare_with_copies(bounds: Bounds) {
     }
 }
 
-/// Nodes of different versions compare their digests and exchange snapshots, so the choice of the
-/// changes that are dropped is part of the format.
+/// Which changes a full key history drops is part of the format, because nodes of different
+/// versions compare their digests and exchange snapshots.
 #[test]
 fn the_digests_and_the_snapshot_of_a_full_history_match_their_pinned_values() {
     let bounds = Bounds { history_age_ms: 1_500, old_history_bytes: 300_000, ..Bounds::default() };
@@ -700,8 +700,8 @@ fn the_result_of_an_entry_does_not_depend_on_the_work_limit_per_turn() {
     assert!(results.iter().all_equal());
 }
 
-/// Returns a log at `level` with leases of these numbers of keys, which are all due at its next
-/// entry. The first key is `0/0`.
+/// Returns a log at `level` with one lease for each element of `key_counts`, which has that many
+/// keys. All leases are due to expire at the next entry. Keys are named `LEASE/KEY`, from `0/0` on.
 fn with_due_leases(level: u16, key_counts: &[usize]) -> Log {
     const DEADLINE_MS: u64 = 1_000;
     let mut log = Log::new(10 << 20);
@@ -729,7 +729,7 @@ fn a_key_expires_at_the_position_of_a_write_only_at_the_level_of_version_0_3() {
 }
 
 #[test]
-fn several_leases_exceed_the_limit_of_a_position_only_at_the_level_of_version_0_3() {
+fn several_leases_together_exceed_the_expiry_limit_per_entry_only_at_the_level_of_version_0_3() {
     for (level, expected) in
         [(wire::LEVEL_MIN, [150, 200, 1, 0]), (wire::LEVEL_0_4, [100, 50, 200, 1])]
     {

@@ -12,21 +12,22 @@ use crate::state::leases::LEASE_BYTES;
 use crate::state::locks::claim_bytes;
 use crate::state::map::key::KeyRange;
 
-/// The growth of the data that an operation would cause if it were applied now.
+/// An estimate of how much memory an operation would add to the data if it were applied now.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Growth {
-    /// The most bytes that the operation adds, whichever steps it takes and whatever it frees.
+    /// An upper bound on the added bytes. It counts the writes of all branches of a transaction,
+    /// and subtracts nothing for deleted keys.
     pub(crate) bytes_max: u64,
     pub(crate) kind: GrowthKind,
 }
 
-/// What is left of an operation's growth after subtracting what it frees.
+/// The kind of data that an operation adds beyond what it frees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum GrowthKind {
     Nothing,
-    /// Only leases, locks, or the next digit of a counter.
+    /// The operation adds only leases, locks, or another digit of a counter.
     Overhead,
-    /// Keys or values.
+    /// The operation stores more bytes of keys and values than it frees.
     Content,
 }
 
@@ -35,13 +36,14 @@ pub(crate) enum GrowthKind {
 struct KeyGrowth {
     before: u64,
     after: u64,
-    /// What the write adds besides `after` without storing content, such as a lease.
+    /// The bytes that the write adds on top of `after` and that do not count as content, such as
+    /// those of a new lease.
     overhead: u64,
 }
 
 impl Keyspace {
-    /// Estimates the growth of the data by `op`. Entries that are not applied yet can make the
-    /// estimate wrong, for example by deleting the keys that `op` was going to free.
+    /// Estimates how much memory `op` would add to the data. Entries that are not applied yet can
+    /// make the estimate wrong, for example by deleting the keys that `op` was going to free.
     pub(crate) fn growth(&self, op: &DecodedOp<'_>) -> Growth {
         let mut bytes_max = match op.op() {
             Op::Lock(lock) => LEASE_BYTES + claim_bytes(lock.name()),

@@ -29,7 +29,7 @@ pub(super) enum Removal {
 }
 
 impl Keyspace {
-    /// Begins an entry that leaves expired leases to later ones.
+    /// Starts applying the entry at `index` without removing expired leases.
     pub(crate) fn begin_without_expiry(&mut self, index: Index, time_ms: u64) {
         self.now = Moment { position: index, time_ms };
         self.deleted = 0;
@@ -46,9 +46,12 @@ impl Keyspace {
         }
     }
 
-    /// Removes one key of an expired lease, or one of its locks or cached prefixes, or else the
-    /// lease itself. Returns false if there is none, or if the next lease needs more than
-    /// `steps_left` and must wait for a later entry. `begun` is the lease of the last removed key.
+    /// Takes one step in removing an expired lease: removes one of its keys, locks or cached
+    /// prefixes, or else the lease itself. `begun` tracks the lease whose key this entry removed
+    /// last.
+    ///
+    /// Returns false if no lease has expired, or if the next lease has more keys than `steps_left`
+    /// and must wait for a later entry.
     fn remove_expired(&mut self, begun: &mut Option<LeaseId>, steps_left: usize) -> bool {
         match self.leases.next_expired(self.now.time_ms) {
             None => return false,

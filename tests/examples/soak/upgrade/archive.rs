@@ -1,4 +1,5 @@
-//! `kvarchive` with the nodes of the last release, and while their level rises after the upgrade.
+//! Tests `kvarchive` during an upgrade: it must refuse nodes of the last release, and its archive
+//! must stay usable when the cluster's level rises.
 
 use std::process::Command;
 
@@ -16,14 +17,15 @@ fn kvarchive(cluster: &Cluster, args: &str) -> Command {
     command
 }
 
-/// Checks that an archiver asks for an upgrade of nodes that cannot send their log.
+/// Checks that `kvarchive run` fails and asks for an upgrade, because the nodes of `cluster` are
+/// too old to send their log.
 pub(super) fn expect_refusal(cluster: &Cluster) {
     let ran = CommandOutput::run(kvarchive(cluster, RUN), b"");
     print!("{}", ran.expect_code(5).expect_output(&["the nodes must be upgraded"]).stderr);
 }
 
-/// Archives the cluster while `raise_level` runs, and checks that a replay from the base before
-/// that leads to the cluster's state.
+/// Archives the cluster while `raise_level` raises its level. Checks that a later backup can be
+/// extracted from the base taken before the rise, and that `kvarchive verify` passes.
 pub(super) fn replay_across(cluster: &Cluster, admin: &Kvcli, raise_level: impl FnOnce()) {
     let succeed = |args: &str| {
         wait_for(&format!("`kvarchive {args}` succeeds"), WAIT_MAX, || {

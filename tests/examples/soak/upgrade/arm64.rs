@@ -1,5 +1,5 @@
-//! Runs the programs for arm64, alone and in one cluster with the native ones. The machine must be
-//! able to start both kinds, as it is under `with-arm64.sh`.
+//! Tests the arm64 builds of our programs, alone and in one cluster with the native builds. The
+//! machine must be able to run both architectures, which `with-arm64.sh` arranges.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -12,11 +12,11 @@ use super::version::{Kvcli, Version};
 use super::workload::Workload;
 use super::{HISTORY_BYTES, NODES, Upgrade, found, mixed};
 
-/// The length of the values that fill the key history at first.
+/// The length of the values with which the key history is filled before the test begins.
 const FILLER_LEN: usize = 128 << 10;
 
-/// Runs the demo and the simulator of the programs in `arm64_dir`, and then a cluster of both
-/// architectures, which ends with `seconds` of random writes. Panics on a failure.
+/// Runs `kvcli demo` and `chaos sim` from `arm64_dir`, and then a cluster with nodes of both
+/// architectures, which gets random writes for `seconds`. Returns true, or panics on a failure.
 pub(crate) fn run(arm64_dir: &Path, seconds: u64) -> bool {
     let native_dir = programs::all();
     print!("{}", output(&arm64_dir.join("kvcli"), &["demo", "--etcd"]));
@@ -27,7 +27,7 @@ pub(crate) fn run(arm64_dir: &Path, seconds: u64) -> bool {
     true
 }
 
-/// Checks that a seed gives the same events on both architectures.
+/// Checks that `chaos sim` prints the same trace for the same seed on both architectures.
 fn compare_simulations(native_dir: &Path, arm64_dir: &Path) {
     let seed = tests::host::seed().to_string();
     let trace = |dir: &Path| {
@@ -44,8 +44,9 @@ fn compare_simulations(native_dir: &Path, arm64_dir: &Path) {
     println!("a simulation has the same {} lines on both architectures", native.len());
 }
 
-/// Moves n1 of a cluster with TLS to arm64 and back, with its data directory. Meanwhile it leads
-/// and follows, and sends and receives a snapshot.
+/// Tests a TLS cluster in which n1 switches to the arm64 build and back, keeping its data
+/// directory. On arm64, n1 leads and follows, sends and receives a snapshot, and must agree with
+/// the other nodes during `seconds` of random writes.
 fn run_cluster(native: &Version, arm64: &Version, seconds: u64) {
     let mut cluster = found(native);
     // Emulated clients are slow, so they get a short log to fill, and a history that is full.
@@ -112,7 +113,7 @@ fn turn_on_tls(cluster: &mut Cluster) -> PathBuf {
     ca
 }
 
-/// Returns the standard output of a program that must succeed.
+/// Runs `program`, and returns its standard output. Panics if it fails.
 fn output(program: &Path, args: &[&str]) -> String {
     let mut command = programs::command(program);
     command.args(args);

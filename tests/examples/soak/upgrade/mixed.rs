@@ -1,5 +1,5 @@
-//! A cluster of two versions whose key history stays full under all kinds of writes. Both versions
-//! must keep and drop exactly the same changes, or their digests differ.
+//! Tests a cluster with nodes of two releases, while random writes keep its key history full. Both
+//! releases must keep and drop exactly the same changes, or their digests differ.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,14 +10,16 @@ use tests::{Cluster, programs};
 use super::version::{Kvcli, Version};
 use super::{NODES, found_without_users};
 
-/// The size limit of the key history. Its prefix tree has several levels at this size.
+/// The size limit of the key history, large enough that the history's prefix tree gets several
+/// levels deep.
 const HISTORY_BYTES: u64 = 16 << 20;
 const WRITERS: usize = 32;
 /// The time for which the writers work between two comparisons of the digests.
 const ROUND: Duration = Duration::from_secs(10);
 
-/// Runs a cluster of this version and the release in `release_dir` for `seconds`; panics on a
-/// failure.
+/// Runs a cluster with nodes of this version and of the release in `release_dir` for `seconds`.
+/// Panics if their digests differ. Returns whether the key history was nearly full in most rounds,
+/// without which the test proves little.
 pub(crate) fn run(release_dir: &Path, seconds: u64) -> bool {
     let old = Version::in_dir(release_dir);
     let new = Version::in_dir(programs::kvnode().parent().expect("a directory"));
@@ -74,7 +76,8 @@ pub(super) fn write_for_a_round(clerk: &Clerk, random: &mut fastrand::Rng) {
     });
 }
 
-/// Makes one random write. A few prefixes and keys get most of them.
+/// Makes one random put, append or delete. The keys are skewed, so that a few prefixes and keys get
+/// most writes.
 fn write(clerk: &Clerk, random: &mut fastrand::Rng) {
     let mut skewed = |bits: u32| {
         let bits = random.u32(..=bits);

@@ -11,7 +11,8 @@ pub(super) struct Version {
     dir: PathBuf,
     /// The version number, for example `0.3.0`.
     pub(super) number: String,
-    /// What tells these programs from the others in a test. By default it is the number.
+    /// The label of this build in the test's output: the version number by default, or for example
+    /// `arm64`.
     pub(super) name: String,
 }
 

@@ -49,8 +49,9 @@ struct Shared {
 }
 
 impl Workload {
-    /// Starts the clients, half of them with the `kvcli` of each version. The new half runs its
-    /// commands under a lock with the program of `new_supervisor`.
+    /// Starts the clients, half with the `kvcli` of `old_admin` and half with that of `new_admin`.
+    /// For `kvcli lock -- COMMAND`, the second half uses `new_supervisor` instead, because an
+    /// emulated `kvcli` cannot run commands.
     pub(super) fn start(old_admin: &Kvcli, new_admin: &Kvcli, new_supervisor: &Kvcli) -> Workload {
         let app = old_admin.as_user("app");
         app.run("put app/count 0");
@@ -125,7 +126,7 @@ struct Client {
     admin: Kvcli,
     /// A `kvcli` of the user `app`, who may use only the keys below `app/`.
     app: Kvcli,
-    /// A `kvcli` of the same user, which runs commands under a lock.
+    /// The `kvcli` with which the user `app` runs `kvcli lock -- COMMAND`.
     supervisor: Kvcli,
     random: fastrand::Rng,
     /// The client's recorded appends and reads, for the checker.

@@ -138,7 +138,8 @@ const ANSIBLE: &str = "test -x /usr/bin/ansible-playbook; command -v ansible-lin
 const SSH: &str = "command -v ssh; test -x /usr/sbin/sshd; command -v sudo
     unshare --net sh -ec 'ip link add type bridge; ip link add type veth'";
 
-/// A script that probes for an S3 server. An older rclone prints the help of `serve` instead.
+/// A script that probes for an rclone that can serve S3. It searches the help for an option,
+/// because an older rclone does not fail, but prints the general help of `serve`.
 const S3: &str = "rclone serve s3 --help | grep -q -e --auth-key";
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
@@ -147,8 +148,8 @@ const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
 const CONTAINERS: &str = "curl --version; openssl version; echo 'a: 1' | yq --arg b c .a
     unshare --net --pid --fork --mount-proc sh -ec 'ip link add type bridge; ip link add type veth'";
 
-/// A script that probes for what tests need to start a Docker Engine of their own. They do not see
-/// the plugins in the user's home directory.
+/// A script that probes for what tests need to start their own Docker Engine. It changes `HOME`,
+/// because those tests cannot use a Compose plugin in the user's home directory.
 const DOCKER: &str = "dockerd --version; HOME=/nonexistent docker compose version; curl --version
     test -w /sys/fs/cgroup/cgroup.procs || test -w /sys/fs/cgroup/devices/cgroup.procs
     unshare --mount --pid --fork --uts --ipc --net --cgroup sh -ec '

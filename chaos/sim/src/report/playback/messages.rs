@@ -1,5 +1,5 @@
-//! Messages between nodes as the player lists them. Messages and fields that are in Figures 2 and
-//! 13 of the Raft paper have the names that they have there.
+//! Describes messages between nodes as text for the HTML player. Messages and fields that appear in
+//! Figures 2 and 13 of the Raft paper get the paper's names.
 
 use raft::{AppendOutcome, EntryMeta, Message};
 use wire::PeerFrame;

@@ -39,7 +39,8 @@ pub(super) struct Step {
     seen_at: u64,
     /// The value to restore, or `None` to delete the key.
     put: Option<Put>,
-    /// Whether the step creates its key or makes the value longer. It only orders a new plan.
+    /// Whether the step creates its key or makes the value longer. Such steps are sorted last, so
+    /// that the others free memory first. The flag is not saved with the plan.
     #[serde(skip)]
     pub(super) grows: bool,
 }

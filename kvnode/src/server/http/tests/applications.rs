@@ -32,7 +32,8 @@ impl Answer {
 }
 
 impl Host {
-    /// Sends a request without header fields and body. `line` has its method and target.
+    /// Sends an HTTP request with an empty body, and returns the response. `line` is the method and
+    /// the path, such as `GET /kv/k`.
     fn ask(&mut self, line: &str) -> Answer {
         self.ask_with(line, "", "")
     }
@@ -54,7 +55,8 @@ impl Host {
         self.server.node.state().last_applied().index
     }
 
-    /// Runs `op` in each of `count` new sessions of the native protocol.
+    /// Executes `op` `count` times, bypassing HTTP, each time in a new session. Returns once all
+    /// are applied.
     fn write_natively(&mut self, op: Op<'_>, count: u64) {
         let birth_index = self.applied();
         for number in birth_index.0..birth_index.0 + count {
@@ -97,7 +99,7 @@ fn a_retry_of_any_write_with_its_idempotency_key_gets_the_first_response_and_cha
 
 #[test]
 #[ignore = "full tier"]
-fn a_retry_with_since_is_unknown_and_does_not_run_after_its_session_was_evicted() {
+fn a_retry_with_since_is_unknown_with_status_504_and_does_not_run_once_its_session_is_evicted() {
     let mut host = Host::start();
     host.ask("PUT /kv/pooled").expect(204);
     let line = format!("POST /kv/k?incr&since={}", host.ask("GET /position").body);
@@ -111,7 +113,7 @@ fn a_retry_with_since_is_unknown_and_does_not_run_after_its_session_was_evicted(
 }
 
 #[test]
-fn a_retried_transaction_reports_reads_that_the_history_has_lost_as_gone() {
+fn a_transaction_retried_after_a_compaction_reports_its_read_results_as_gone() {
     let mut host = Host::start();
     let body = r#"{"writes":[{"op":"get","key":"k"},{"op":"incr","key":"k"}]}"#;
     let first = host.ask_with("POST /txn", KEYED, body).json();
@@ -196,7 +198,7 @@ fn a_waiting_http_client_gets_the_lock_when_it_is_released_and_the_old_token_is_
 }
 
 #[test]
-fn a_watch_of_one_key_omits_longer_keys_that_were_deleted_with_its_prefix() {
+fn a_watch_of_one_key_reports_only_that_key_when_a_prefix_delete_removes_several() {
     let mut host = Host::start();
     for key in ["a", "ab", "b"] {
         host.ask(&format!("PUT /kv/{key}")).expect(204);
@@ -215,7 +217,7 @@ fn a_watch_of_one_key_omits_longer_keys_that_were_deleted_with_its_prefix() {
 }
 
 #[test]
-fn an_invalid_write_gets_an_error_that_says_what_is_wrong_and_reaches_no_log() {
+fn an_invalid_write_gets_an_error_that_says_what_is_wrong_and_is_not_executed() {
     let mut host = Host::start();
     let long_key = format!("Idempotency-Key: {}\r\n", "x".repeat(256));
     let many_checks = format!(r#"{{"checks":[{}{{}}]}}"#, "{},".repeat(5000));
@@ -248,9 +250,10 @@ fn an_invalid_write_gets_an_error_that_says_what_is_wrong_and_reaches_no_log() {
     assert_eq!(host.server.node.state().session_count(), 0);
 }
 
-/// The last byte costs nothing to read, so only the charge for the whole body can use up the turn.
+/// The test puts the last byte of the body directly into the input buffer. So only the charge for
+/// parsing or hashing, and none for reading, can use up the limits.
 #[test]
-fn parsing_or_hashing_a_long_body_counts_against_the_turn_and_the_share_of_its_user() {
+fn parsing_or_hashing_a_long_body_counts_against_the_work_limits_of_the_turn_and_of_its_user() {
     let mut host = Host::start();
     let token = wire::AccessToken("secret".to_owned()).hash();
     for op in [
