@@ -30,8 +30,8 @@ pub(crate) struct Span {
     pub(crate) stretch: Stretch,
 }
 
-/// Where a replay of the archived log stops: at a position from `from` to `until`, which is chosen
-/// by comparing the times of the entries with `time_ms`.
+/// Where a replay of the archived log stops. It applies all entries up to `from`, and then stops
+/// before the first entry that is later than `time_ms`, or at `until` at the latest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Goal {
     /// The earliest position at which the replay may stop. All entries up to it are applied.

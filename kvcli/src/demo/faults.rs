@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// The environment variable with the address of the demo's HTTP server.
 pub(super) const VARIABLE: &str = "KVRAFT_DEMO";
-/// How long `kvcli doctor` waits for the demo's HTTP server.
+/// How long `kvcli` waits for the demo's HTTP server when it asks for the active faults.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -15,7 +15,8 @@ pub(super) struct Comparison {
     /// The first key in the cluster that etcd lacks, or has with another value or lease. Leftovers
     /// of an earlier import whose lease has since ended in etcd do not count, as they will expire.
     pub(super) first_other: Option<Vec<u8>>,
-    /// The id of one of etcd's leases that a client of the cluster already uses for its own lease.
+    /// A lease id that is in use both in etcd and by a client of the cluster, if there is one. Such
+    /// a conflict stops the import.
     taken_lease: Option<i64>,
 }
 

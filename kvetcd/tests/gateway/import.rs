@@ -77,8 +77,8 @@ fn an_import_keeps_the_key_order_and_users_can_use_only_the_leases_of_keys_they_
 }
 
 #[test]
-fn a_repeated_import_restores_the_order_of_keys_but_needs_merge_if_the_cluster_has_other_data() {
-    if host::lacks("etcd", "a_repeated_import_restores_the_order_of_keys") {
+fn a_repeated_import_keeps_etcds_creation_order_and_needs_the_merge_flag_if_other_keys_exist() {
+    if host::lacks("etcd", "a_repeated_import_keeps_etcds_creation_order") {
         return;
     }
     let cluster = restored();

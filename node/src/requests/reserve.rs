@@ -31,8 +31,8 @@ struct Part {
 /// filled the store may go on asking for leases, which must not block writes that keep existing
 /// keys alive.
 const GRANTS: Part = Part { of_all: 10, of_one_user: 8 };
-/// The share of the reserve for writes that add only locks, TTLs or digits of a counter. It leaves
-/// room for the transactions that empty the store.
+/// How much of a full store's memory reserve, in sixteenths, may go to writes that only add a lock
+/// or a TTL, or make a counter's value longer. The rest is kept for transactions that free memory.
 const OVERHEAD: Part = Part { of_all: 12, of_one_user: 8 };
 /// The share of the reserve for writes that are estimated to free as much as they store. They use
 /// up any of it only if that estimate proves wrong.

@@ -7,8 +7,9 @@ use crate::codec::Version;
 /// use. Lower numbers belong to builds from before the first release.
 pub const LEVEL_MIN: u16 = 5;
 
-/// The cluster level that version 0.4.0 introduced. From this level on, keys never expire in a log
-/// entry that may write keys, and leases can be imported.
+/// The cluster level that version 0.4.0 introduced. From this level on, leases can be imported, and
+/// the keys of a lease without an owner are checked again when a write is applied. Also, expired
+/// keys are deleted only by entries that write no keys, and fewer at a time.
 pub const LEVEL_0_4: u16 = 6;
 
 /// The highest cluster feature level that this program supports. A release gets a new one if it

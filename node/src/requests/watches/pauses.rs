@@ -24,8 +24,8 @@ impl Pauses {
         self.asleep_since_us = is_quiet.then_some(now_us);
     }
 
-    /// Notes that the node wakes up for a turn, and adds the time that it slept to the current
-    /// pause.
+    /// Notes that the node wakes up for a turn. If it slept with no write under way, that time
+    /// counts towards the pause since the last write, in which watches can be answered.
     pub(crate) fn wake(&mut self, now_us: u64) {
         let slept_us = self.asleep_since_us.take().map_or(0, |since| now_us.saturating_sub(since));
         self.current_us += slept_us;
