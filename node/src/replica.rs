@@ -484,8 +484,8 @@ impl Replica {
         if hello.node == me || hello.to.is_some_and(|to| to != me) {
             let to = hello.to.map_or(0, |to| to.0);
             let message = format!(
-                "this is node {}, not node {to}; the greeting is from node {}. Check the members' \
-                 addresses",
+                "this is node {}, not node {to}; the greeting is from node {}. That is harmless \
+                 just after a member was replaced. Otherwise, check the members' addresses",
                 me.0, hello.node.0
             );
             return Err(Refused { reason: RefusedReason::WrongNode, message });
