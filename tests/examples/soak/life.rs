@@ -172,8 +172,7 @@ fn level(site: &Site) -> String {
 }
 
 fn pin_and_upgrade(site: &mut Site) {
-    let pin = blocks_under(UPGRADE, "Upgrade the cluster")[0];
-    site.run(&pin.replace("pin-level 6", &format!("pin-level {}", level(site))));
+    site.run(blocks_under(UPGRADE, "Upgrade the cluster")[0]);
     change_version(site, NEW);
 }
 
