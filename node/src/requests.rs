@@ -25,6 +25,7 @@ pub(crate) mod staleness; // how old a stale read may be
 #[cfg(test)]
 mod tests;
 mod watches; // watches that wait for a change
+mod withdrawals; // proposed changes of users that take permissions away
 mod write_path; // from a write to its entry
 pub(crate) mod writes; // pending writes
 
@@ -180,7 +181,8 @@ impl Node {
         id: &RequestId,
         operation: impl FnOnce() -> audit::Operation,
     ) -> Option<Reply> {
-        let refusal = self.access().deny_change(id, access::Action::Administer)?;
+        let withdrawals = &self.requests.withdrawals;
+        let refusal = self.access().deny_change(id, access::Action::Administer, withdrawals)?;
         if matches!(refusal, Reply::Refused { .. }) {
             self.auditor().denied(id, operation);
         }

@@ -1,7 +1,9 @@
-//! Access control. A write is checked when it is proposed, a read when it is answered, with the
-//! roles at that time. Applying an entry checks no role: its writer may have lost one since.
+//! Access control. A read is checked when it is answered, with the roles at that time. A write is
+//! checked when it is proposed, and must also be allowed after the entries that precede it.
 //! The `authorize` methods have all rules, and no default: a new query or operation does not
 //! compile without its own.
+
+use std::borrow::Cow;
 
 use raft::{Index, Raft};
 use wire::{
@@ -10,6 +12,7 @@ use wire::{
 };
 
 use super::request_id::{Caller, RequestId};
+use super::withdrawals::{Withdrawal, Withdrawals};
 use crate::replica::Replica;
 use crate::state::State;
 use crate::state::locks::ClaimId;
@@ -326,11 +329,19 @@ impl<'a> Access<'a> {
 
     /// Returns a refusal if a write or an admin's change is not allowed, or cannot be judged yet.
     /// Only a leader that has applied an entry of its own term knows all changes of roles.
-    pub(super) fn deny_change(&self, id: &RequestId, action: Action<'_>) -> Option<Reply> {
+    pub(super) fn deny_change(
+        &self,
+        id: &RequestId,
+        action: Action<'_>,
+        withdrawals: &Withdrawals,
+    ) -> Option<Reply> {
         let raft = self.raft;
         // After a pause another node may lead, and roles, leases and members may have changed.
         if raft.is_leader() && !raft.has_heard_majority_within(raft.election_ticks()) {
             return Some(Reply::Busy { reason: BusyReason::Unconfirmed });
+        }
+        if raft.is_leader() && self.is_being_withdrawn(&id.caller, action, withdrawals) {
+            return Some(Reply::Busy { reason: BusyReason::Applying });
         }
         if !self.is_restricted() && !self.may_get_admin() {
             return None;
@@ -353,6 +364,34 @@ impl<'a> Access<'a> {
         let is_open =
             made.is_some_and(|made| self.is_ahead(made) && made <= raft.log().last_index());
         Some(if is_open { Reply::Busy { reason: BusyReason::Applying } } else { denied })
+    }
+
+    /// Returns whether an entry that is proposed but not applied may take away the caller's
+    /// permission for `action`. Other actions are not held up, so that nobody can stall a user by
+    /// revoking roles that this user does not need.
+    pub(super) fn is_being_withdrawn(
+        &self,
+        caller: &Caller,
+        action: Action<'_>,
+        withdrawals: &Withdrawals,
+    ) -> bool {
+        if withdrawals.iter().next().is_none() {
+            return false;
+        }
+        let mut user = Cow::Borrowed(self.user(caller));
+        let has_token = caller.credentials.token.is_some();
+        for withdrawal in withdrawals.iter() {
+            match withdrawal {
+                Withdrawal::OpenAccess if !self.is_restricted() => return true,
+                Withdrawal::User { name } if *name == user.name => return true,
+                Withdrawal::Tokens { name } if *name == user.name && has_token => return true,
+                Withdrawal::Role { name, grant } if *name == user.name => {
+                    user.to_mut().grants.retain(|own| own != grant);
+                }
+                _ => {}
+            }
+        }
+        matches!(user, Cow::Owned(user) if self.authorize(&user, action).is_err())
     }
 
     /// Returns a refusal if this change of a user could leave nobody able to log in as an admin.

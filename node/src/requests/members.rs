@@ -7,11 +7,12 @@ use wire::{BusyReason, MemberChange, Reply};
 use crate::limits::SLOW_VOTER_TIMEOUTS;
 use crate::node::Node;
 use crate::replica::Replica;
-use crate::requests::access::Access;
+use crate::requests::access::{Access, Action};
 use crate::requests::audit::{Audit, Auditor, Operation};
 use crate::requests::operators::{CheckedChange, WaitingOperators};
 use crate::requests::request_id::{AddressedReply, RequestId};
 use crate::requests::shares::Shares;
+use crate::requests::withdrawals::Withdrawals;
 use crate::state::State;
 
 /// Describes a change of the members for the audit log.
@@ -50,6 +51,7 @@ pub(crate) struct MembershipHandler<'a> {
     state: &'a State,
     audit: &'a mut Audit,
     shares: &'a Shares,
+    withdrawals: &'a Withdrawals,
     replies: &'a mut Vec<AddressedReply>,
 }
 
@@ -61,6 +63,7 @@ impl Node {
             state: &self.state,
             audit: &mut self.requests.audit,
             shares: &self.requests.shares,
+            withdrawals: &self.requests.withdrawals,
             replies: &mut self.requests.replies,
         }
     }
@@ -138,6 +141,13 @@ impl MembershipHandler<'_> {
         // The next membership is computed from the applied one, so that must be the newest.
         let applied = self.state.last_applied().index;
         if !raft.own_term_committed() {
+            return Some(Reply::Busy { reason: BusyReason::Applying });
+        }
+        // The caller may have lost its role while the change waited. Its retry is then denied.
+        let access = Access::new(self.state, self.replica);
+        if access.is_restricted() && access.deny(&request.caller, Action::Administer).is_some()
+            || access.is_being_withdrawn(&request.caller, Action::Administer, self.withdrawals)
+        {
             return Some(Reply::Busy { reason: BusyReason::Applying });
         }
         if applied < raft.membership_index() {

@@ -21,6 +21,7 @@ use super::scans::Scans;
 use super::shares::{Account, Resource, Shares, is_within_share};
 use super::staleness::Staleness;
 use super::watches::Watches;
+use super::withdrawals::Withdrawals;
 use super::writes::WaitingWrites;
 use crate::state::history::History;
 use crate::state::locks::ClaimId;
@@ -30,6 +31,7 @@ use crate::work::{REQUEST_WORK, STEP_WORK};
 /// Pending requests, and replies to be sent.
 pub struct Requests {
     pub(crate) writes: WaitingWrites,
+    pub(super) withdrawals: Withdrawals,
     pub(crate) reads: WaitingReads,
     pub(crate) scans: Scans,
     pub(crate) backups: Backups,
@@ -66,6 +68,7 @@ impl Requests {
     pub(crate) fn new(page_bytes_max: usize, seed: u64) -> Requests {
         Requests {
             writes: WaitingWrites::default(),
+            withdrawals: Withdrawals::default(),
             reads: WaitingReads::default(),
             scans: Scans::new(page_bytes_max),
             backups: Backups::default(),
@@ -114,6 +117,7 @@ impl Requests {
     /// again.
     pub(crate) fn applied(&mut self, applied: &Applied, entry: &[u8]) {
         self.audit.applied(applied);
+        self.withdrawals.forget_up_to(applied.entry);
         let written = match applied.change {
             Change::Write(write_id, result) => Some((write_id, reply_to(result))),
             _ => None,

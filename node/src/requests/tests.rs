@@ -1,9 +1,9 @@
 //! Tests of the checks that a request passes on a member of a cluster of three.
 
-use raft::{Index, NodeId};
+use raft::{AppendOutcome, Index, Message, NodeId};
 use wire::{
-    AccessToken, BusyReason, Credentials, LEVEL_MIN, Op, Query, RejectedReason, Reply, Request,
-    Role, SessionId, TokenHash, UserOp, WriteId,
+    AccessToken, BusyReason, Credentials, LEVEL_MIN, MemberChange, Op, Query, RejectedReason,
+    Reply, Request, Role, SessionId, TokenHash, UserOp, WriteId,
 };
 
 use super::memory_of;
@@ -12,15 +12,21 @@ use crate::fixture::Member;
 use crate::{ClientId, Node};
 
 const CLIENT: ClientId = ClientId(1);
+const ADMIN: ClientId = ClientId(2);
 const ADMIN_TOKEN: TokenHash = TokenHash([1; 32]);
 
-/// Sends a write, and returns its reply if the node gives one at once instead of proposing it.
+/// Sends a write of `CLIENT`, like `write_as`.
 fn write(node: &mut Node, op: &Op<'_>) -> Option<Reply> {
+    write_as(CLIENT, node, op)
+}
+
+/// Sends a write, and returns its reply if the node gives one at once instead of proposing it.
+fn write_as(client: ClientId, node: &mut Node, op: &Op<'_>) -> Option<Reply> {
     let session = SessionId(node.raft().log().last_index().0.into());
     let write_id = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
     let mut command = Vec::new();
     wire::encode_write(&write_id, op, &mut command);
-    node.request(CLIENT, 1, Request::Write { command: &command }, 0);
+    node.request(client, 1, Request::Write { command: &command }, 0);
     node.requests.take_replies().pop().map(|(_, reply)| reply)
 }
 
@@ -80,6 +86,81 @@ fn the_first_admin_role_is_granted_only_if_some_client_can_log_in_as_that_user()
     assert!(!is_proposed(Some("bob"), None));
     assert!(is_proposed(Some("ann"), None));
     assert!(is_proposed(None, Some(ADMIN_TOKEN)));
+}
+
+/// Returns a leader with the admin of `ADMIN_TOKEN`, who is also the client `ADMIN`. `CLIENT` is the
+/// user ann, who may write all keys and administer those under `a`.
+fn leader_with_ann() -> Member {
+    let mut leader = Member::leader();
+    log_in_as_ann(&mut leader.node);
+    let grant = UserOp::Grant { name: "ann", role: Role::Admin, prefix: b"a" };
+    leader.node.state.users.apply("", &grant);
+    let credentials = Credentials { token: Some(ADMIN_TOKEN), ..Credentials::default() };
+    leader.node.identify(ADMIN, credentials).expect("the admin's token");
+    leader
+}
+
+#[test]
+fn a_write_is_not_proposed_behind_the_withdrawal_of_a_role_or_user_that_it_needs() {
+    let revoke = UserOp::Revoke { name: "ann", role: Role::Admin, prefix: b"a" };
+    let grant_again = Op::User(UserOp::Grant { name: "ann", role: Role::Admin, prefix: b"a" });
+    for (withdrawal, may_still_put) in [(revoke, true), (UserOp::Remove { name: "ann" }, false)] {
+        let mut leader = leader_with_ann();
+        assert_eq!(write_as(ADMIN, &mut leader.node, &Op::User(withdrawal)), None);
+        assert_eq!(write(&mut leader.node, &grant_again), busy(BusyReason::Applying));
+        assert_eq!(write(&mut leader.node, &Op::put(b"k", b"")).is_none(), may_still_put);
+        assert_eq!(write_as(ADMIN, &mut leader.node, &Op::put(b"k", b"")), None);
+    }
+}
+
+#[test]
+fn a_write_with_a_token_is_not_proposed_behind_the_withdrawal_of_tokens_until_that_is_applied() {
+    let name = crate::state::users::FIRST_ADMIN;
+    let mut leader = leader_with_ann();
+    let replace = Op::User(UserOp::SetToken { name, token: ADMIN_TOKEN });
+    let add = Op::User(UserOp::AddToken { name, token: TokenHash([2; 32]) });
+    assert_eq!(write_as(ADMIN, &mut leader.node, &replace), None);
+    assert_eq!(write_as(ADMIN, &mut leader.node, &add), busy(BusyReason::Applying));
+    leader.drive();
+    leader.both_accept();
+    assert_eq!(write_as(ADMIN, &mut leader.node, &add), None);
+}
+
+#[test]
+fn an_anonymous_write_is_not_proposed_behind_the_withdrawal_of_open_access() {
+    let Member { mut node, .. } = Member::leader();
+    node.state.users.apply("", &UserOp::Add { name: "ann" });
+    node.state.users.apply("", &UserOp::SetToken { name: "ann", token: ADMIN_TOKEN });
+    let grant = Op::User(UserOp::Grant { name: "ann", role: Role::Admin, prefix: b"" });
+    assert_eq!(write(&mut node, &grant), None);
+    assert_eq!(write(&mut node, &Op::put(b"k", b"")), busy(BusyReason::Applying));
+}
+
+#[test]
+fn a_waiting_change_of_the_members_is_not_proposed_after_the_withdrawal_of_its_admins_token() {
+    let name = crate::state::users::FIRST_ADMIN;
+    for (withdraws, applies) in [(false, true), (true, false), (true, true)] {
+        let mut leader = leader_with_ann();
+        let before = leader.node.raft().membership_index();
+        let change =
+            MemberChange::Add { name: "n4".into(), peer_addr: "n4:1".into(), learner: true };
+        let request = Request::ChangeMembers { tried_after: None, change, known: before };
+        leader.node.request(ADMIN, 2, request, 0);
+        if withdraws {
+            let replace = UserOp::SetToken { name, token: TokenHash([2; 32]) };
+            assert_eq!(write_as(ADMIN, &mut leader.node, &Op::User(replace)), None);
+        }
+        let last_index = leader.node.raft().log().last_index();
+        let match_index = if applies { last_index } else { last_index.prev() };
+        let outcome = AppendOutcome::Accepted { match_index };
+        let answer = Message::AppendReply { term: leader.node.raft().term(), outcome };
+        for _ in 0..4 * leader.node.replica.config.heartbeat_ticks {
+            leader.tick(1);
+            leader.drive();
+            leader.both_send(&answer);
+        }
+        assert_eq!(leader.node.raft().membership_index() == before, withdraws, "{applies}");
+    }
 }
 
 #[test]

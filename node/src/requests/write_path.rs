@@ -119,7 +119,8 @@ impl Node {
     }
 
     fn check_roles(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
-        match self.access().deny_change(&write.request, Action::Write(&write.write_id, &write.op)) {
+        let action = Action::Write(&write.write_id, &write.op);
+        match self.access().deny_change(&write.request, action, &self.requests.withdrawals) {
             None => Continue(()),
             Some(reply @ Reply::Refused { .. }) => Break(Stop::Denied(reply)),
             Some(reply) => Break(Stop::Declined(reply)),
@@ -208,7 +209,11 @@ impl Node {
         self.replica.expire_leases(&self.state);
         self.replica.keys_since_expiry += op.key_count();
         let authored = self.with_author(&request.caller, write_id, op);
-        self.append_command(authored.as_deref().unwrap_or(command))
+        let entry = self.append_command(authored.as_deref().unwrap_or(command))?;
+        if let Op::User(change) = op.op() {
+            self.requests.withdrawals.proposed(entry, change);
+        }
+        Continue(entry)
     }
 
     pub(super) fn append_command(&mut self, command: &[u8]) -> ControlFlow<Stop, EntryId> {
