@@ -242,16 +242,21 @@ impl Replica {
             leases.entries_to_expire(now_ms, limits::EXPIRIES_AT_ONCE_MAX).max(1)
         };
         for _ in 0..entry_count {
-            let mut payload = Vec::new();
-            Command::Expire.encode(&mut payload);
             // If the log is busy, the next tick tries again.
-            let Ok(entry) = self.append(&payload) else { return };
-            self.last_expiry = entry;
-            self.keys_since_expiry = 0;
+            let Some(entry) = self.append_expiry() else { return };
             if is_due && entry.index == state.last_applied().index.next() {
                 self.coverage.mark("a lease ends although nobody writes");
             }
         }
+    }
+
+    /// Appends an `Expire` entry, and returns its id. Returns `None` if the log takes no entry now.
+    pub(crate) fn append_expiry(&mut self) -> Option<EntryId> {
+        let mut payload = Vec::new();
+        Command::Expire.encode(&mut payload);
+        self.last_expiry = self.append(&payload).ok()?;
+        self.keys_since_expiry = 0;
+        Some(self.last_expiry)
     }
 
     fn accepts_renewals(&self) -> bool {

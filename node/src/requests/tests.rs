@@ -2,8 +2,8 @@
 
 use raft::{AppendOutcome, Index, Message, NodeId};
 use wire::{
-    AccessToken, BusyReason, Credentials, LEVEL_MIN, MemberChange, Op, Query, RejectedReason,
-    Reply, Request, Role, SessionId, TokenHash, UserOp, WriteId,
+    AccessToken, BusyReason, Credentials, LEVEL_MIN, LeaseId, LeaseOp, MemberChange, Op, Query,
+    RejectedReason, Reply, Request, Role, SessionId, TokenHash, UserOp, WriteId,
 };
 
 use super::memory_of;
@@ -211,6 +211,28 @@ fn a_leader_with_an_expired_lease_logs_one_expire_entry_for_every_32_written_key
         assert_eq!(write(&mut node, &Op::put(b"k", b"")), None);
     }
     assert_eq!(node.raft().log().last_index().0 - first.0, write_count + 3);
+}
+
+/// The first write makes the leader log an `Expire` entry, which stays pending. The lease of the
+/// second write runs out only after that entry.
+#[test]
+fn a_write_reports_its_lease_as_ended_only_when_that_lease_is_removed() {
+    let lease = LeaseId::granted_at(Index(2));
+    for op in [Op::Lease(LeaseOp::Revoke { lease }), Op::put_leased(b"k", b"", lease.into())] {
+        let mut leader = Member::leader();
+        leader.tick(1);
+        leader.node.state.level.level = wire::LEVEL_0_4;
+        let now_ms = leader.node.replica.clock.now_ms();
+        let leases = &mut leader.node.state.keyspace.leases;
+        leases.grant(Index(1), 0, 0, crate::state::leases::LeaseKind::Explicit);
+        leases.grant(Index(2), now_ms, 5, crate::state::leases::LeaseKind::Explicit);
+        assert_eq!(write(&mut leader.node, &Op::put(b"other", b"")), None);
+        leader.tick(1);
+        assert_eq!(write(&mut leader.node, &op), None);
+        leader.drive();
+        leader.both_accept();
+        assert!(!leader.node.state.keyspace.leases.contains(lease), "{op:?}");
+    }
 }
 
 #[test]

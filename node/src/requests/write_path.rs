@@ -207,6 +207,11 @@ impl Node {
     fn propose(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop, EntryId> {
         let NewWrite { ref request, command, write_id, ref op, .. } = *write;
         self.replica.expire_leases(&self.state);
+        // A write of keys expires nothing itself. Without an entry in front that does, it would
+        // report its lease as ended while the keys of that lease can still be read.
+        if self.uses_overdue_lease(op) {
+            self.replica.append_expiry();
+        }
         self.replica.keys_since_expiry += op.key_count();
         let authored = self.with_author(&request.caller, write_id, op);
         let entry = self.append_command(authored.as_deref().unwrap_or(command))?;
@@ -214,6 +219,17 @@ impl Node {
             self.requests.withdrawals.proposed(entry, change);
         }
         Continue(entry)
+    }
+
+    /// Returns whether `op` may change keys, and names a lease that has run out but is not removed
+    /// yet.
+    fn uses_overdue_lease(&self, op: &DecodedOp<'_>) -> bool {
+        let leases = &self.state.keyspace.leases;
+        let now_ms = self.replica.clock.now_ms();
+        let is_overdue = |lease| leases.contains(lease) && !leases.is_alive(lease, now_ms);
+        leases.has_expired(now_ms)
+            && op.op().may_change_keys()
+            && op.leases().into_iter().any(is_overdue)
     }
 
     pub(super) fn append_command(&mut self, command: &[u8]) -> ControlFlow<Stop, EntryId> {
