@@ -5,10 +5,10 @@
 //! leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
-use wire::LeaseId;
 use wire::snapshot::{
     Record, SavedKey, SnapshotHead, decode_record, decode_unleased_key, missing_len,
 };
+use wire::{ClusterLevel, LeaseId};
 
 use super::State;
 use super::history::History;
@@ -48,9 +48,18 @@ impl StateEncoder {
 
     /// Starts a backup. It leaves out the history, whose positions mean nothing in a restored
     /// cluster, and which may hold deleted secrets.
+    ///
+    /// A backup of level 6 is labelled as level 5, which has the same formats. Otherwise the `kvcli`
+    /// of version 0.3.0 would refuse to save it. A restored cluster raises the level again.
     pub(crate) fn begin_backup(state: &mut State) -> StateEncoder {
         let empty = state.keyspace.history.restarted(state.position.last.index);
-        StateEncoder::with_history(state, Some(&empty))
+        let mut encoder = StateEncoder::with_history(state, Some(&empty));
+        if let Some(head) = &mut encoder.head
+            && head.level.level == wire::LEVEL_0_4
+        {
+            head.level = ClusterLevel { pinned: head.level.pinned, ..ClusterLevel::default() };
+        }
+        encoder
     }
 
     fn with_history(state: &mut State, other: Option<&History>) -> StateEncoder {
@@ -301,7 +310,7 @@ impl Loading {
         if state.level.level < wire::LEVEL_MIN {
             // A backup from before the first release, of a cluster that had no history.
             found = state.digest_with(0);
-            state.level = wire::ClusterLevel::default();
+            state.level = ClusterLevel::default();
         } else if !former_parts.is_empty() {
             found = state.digest_with(state.keyspace.history.digest_with(former_parts.into_iter()));
         }
@@ -570,7 +579,7 @@ mod tests {
             deleted_version_max: 0,
             session_count: 2,
             key_count: 0,
-            level: wire::ClusterLevel::default(),
+            level: ClusterLevel::default(),
             formed: true,
             members: Vec::new(),
             removed: Default::default(),
@@ -595,17 +604,26 @@ mod tests {
         encoder.history = HistoryEncoder::default();
         encoder.head.as_mut().unwrap().digest = state.digest_with(0);
         assert_eq!(encoder.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
-        assert_eq!(load(&content, 1000).unwrap().level, wire::ClusterLevel::default());
+        assert_eq!(load(&content, 1000).unwrap().level, ClusterLevel::default());
+    }
+
+    #[test]
+    fn a_backup_of_level_6_has_level_5_and_keeps_its_pin() {
+        let mut state = state();
+        let pinned = Some(wire::LEVEL_0_4);
+        state.level = ClusterLevel { level: wire::LEVEL_0_4, version: "0.4.0".into(), pinned };
+        let mut content = Vec::new();
+        let mut encoder = StateEncoder::begin_backup(&mut state);
+        assert_eq!(encoder.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
+        let expected = ClusterLevel { pinned, ..ClusterLevel::default() };
+        assert_eq!(load(&content, 1000).unwrap().level, expected);
     }
 
     #[test]
     fn a_snapshot_that_is_too_new_is_refused_with_the_version_that_can_read_it() {
         let mut state = State::with_members();
-        state.level = wire::ClusterLevel {
-            level: wire::LEVEL_MAX + 1,
-            version: "9.8.7".to_owned(),
-            pinned: None,
-        };
+        state.level =
+            ClusterLevel { level: wire::LEVEL_MAX + 1, version: "9.8.7".to_owned(), pinned: None };
         let mut content = state.take(1 << 20, |_| {});
         let len = u32::from_le_bytes(content[1..5].try_into().unwrap());
         content.truncate(5 + len as usize);
