@@ -30,6 +30,9 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     }
     let overview = clerk.overview().map_err(request_failure)?;
     let found = level_of(&overview).ok_or_else(|| client::unreachable(settings, &overview))?;
+    if let ClusterCommand::PinLevel { level: Pin::At(wanted) } = command {
+        check_pin(*wanted, &found)?;
+    }
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => document(out, &found),
         _ => {
@@ -45,6 +48,17 @@ pub(crate) fn run(command: &ClusterCommand, settings: &Settings) -> Result<(), F
     })
 }
 
+/// Fails if the level has risen above `wanted` just before the pin took effect.
+fn check_pin(wanted: u16, found: &Level) -> Result<(), Failure> {
+    let level = found.level;
+    if wanted < level {
+        return Err(Failure::No(format!(
+            "too late: the cluster has just risen to level {level}, and is pinned there"
+        )));
+    }
+    Ok(())
+}
+
 /// Returns the cluster's level (the version of its operations and formats) as reported by the node
 /// with the highest applied index.
 fn level_of(overview: &Overview) -> Option<Level> {
@@ -58,4 +72,16 @@ fn level_of(overview: &Overview) -> Option<Level> {
         pinned: cluster.pinned,
         supported,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pinning_fails_if_the_level_has_risen_above_the_pin_meanwhile() {
+        let found = Level { level: 6, since: "0.4.0".to_owned(), pinned: Some(6), supported: 6 };
+        assert!(matches!(check_pin(5, &found), Err(Failure::No(_))));
+        assert!(check_pin(6, &found).is_ok());
+    }
 }
