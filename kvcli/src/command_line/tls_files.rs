@@ -133,14 +133,16 @@ impl TlsFiles {
     }
 
     /// Reads the TLS and token files, and returns clerk options that use them. If the certificate
-    /// expires soon, prints a warning in the output mode `mode`.
+    /// expires soon, prints a warning, unless `mode` is JSON.
     ///
     /// # Errors
     ///
     /// `Failure::Usage` if a file is unreadable or invalid.
     pub(crate) fn options(&self, mode: Mode) -> Result<Options, Failure> {
         let tls = self.tls()?;
-        if let Some(warning) = tls.as_ref().and_then(Tls::expiry_warning) {
+        // Scripts may parse standard error as the one document of an error.
+        let is_json = matches!(mode, Mode::Json | Mode::Jsonl);
+        if !is_json && let Some(warning) = tls.as_ref().and_then(Tls::expiry_warning) {
             output::warn(mode, &format!("warning: {warning}"));
         }
         // The clerk may read this file again for a new token, but a pipe can be read only once.
