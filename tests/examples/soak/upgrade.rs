@@ -69,7 +69,7 @@ pub(crate) fn run(release_dir: &Path) -> bool {
         });
     });
     // A backup job on a machine that nobody has upgraded must go on working.
-    old_admin.run(&format!("backup {}", test.cluster.path().join("old.backup").display()));
+    old_admin.run("backup old.backup");
     test.work_and_compare();
     test.workload.finish(&new_admin);
     test.cluster.wait_equal();
