@@ -266,9 +266,9 @@ impl State {
     }
 
     /// Returns whether `op` uses a lease that `user` may not use, although the leader has
-    /// authorized the write. This can happen because earlier entries were applied in between: a
-    /// lease without an owner can get another user's keys, and a lease id that a client has chosen
-    /// can get a new owner.
+    /// authorized the write. This can happen because earlier entries were applied in between: the
+    /// lease can get a key outside the user's roles, and a lease id that a client has chosen can
+    /// get a new owner.
     fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
         let is_renewal = matches!(op.op(), Op::Lease(wire::LeaseOp::Keep { .. }));
         let checks_keys = wire::LEVEL_0_4 <= self.level.level && !is_renewal;
@@ -276,10 +276,9 @@ impl State {
             self.users.get(user).is_none_or(|user| self.keyspace.outside_of(lease, user).is_some())
         };
         let is_foreign = |lease: wire::LeaseId| {
-            self.keyspace.leases.holder(lease).is_some_and(|holder| match &*holder.user {
-                "" => checks_keys && has_foreign_keys(lease),
-                owner => lease.position().is_none() && owner != user,
-            })
+            let Some(holder) = self.keyspace.leases.holder(lease) else { return false };
+            let is_anothers = !holder.user.is_empty() && holder.user != user;
+            lease.position().is_none() && is_anothers || checks_keys && has_foreign_keys(lease)
         };
         !user.is_empty()
             && op.leases().into_iter().any(is_foreign)
@@ -522,19 +521,21 @@ mod tests {
         assert_eq!((slices, deleted as usize, left), (3, COUNT, 1));
     }
 
-    /// The lease was granted before there were users, so it has no owner. The leader has authorized
-    /// alice to revoke it before bob's put was applied. At level 5 the revocation must still delete
-    /// bob's key, because nodes of version 0.3.0 apply the same entries.
+    /// The leader has authorized alice to revoke the lease before bob's put was applied. The lease
+    /// has no owner, or is her own. At level 5 the revocation must still delete bob's key, because
+    /// nodes of version 0.3.0 apply the same entries.
     #[test]
-    fn from_level_6_a_lease_from_before_the_users_cannot_be_revoked_if_it_has_another_users_key() {
-        for (level, key_stays) in [(wire::LEVEL_MIN, false), (wire::LEVEL_0_4, true)] {
+    fn from_level_6_a_lease_is_not_revoked_with_a_key_outside_the_users_roles() {
+        for (level, owner) in
+            [(wire::LEVEL_MIN, ""), (wire::LEVEL_0_4, ""), (wire::LEVEL_0_4, "alice")]
+        {
             let mut state = State::default();
             state.level.level = level;
             state.apply(Index(1), &entry(&Command::Expire)).unwrap();
             let lease = LeaseId::granted_at(Index(2));
             let grant = UserOp::Grant { name: "alice", role: Role::Write, prefix: b"a" };
             for (user, op) in [
-                ("", Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })),
+                (owner, Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 })),
                 ("", Op::User(UserOp::Add { name: "alice" })),
                 ("", Op::User(grant)),
                 ("", Op::put_leased(b"b", b"of bob", lease.into())),
@@ -549,7 +550,7 @@ mod tests {
                 state.apply(index, &entry(&command)).unwrap().expect("a short entry");
             }
             state.apply(state.last_applied().index.next(), &entry(&Command::Expire)).unwrap();
-            assert_eq!(state.get(b"b").is_some(), key_stays, "level {level}");
+            assert_eq!(state.get(b"b").is_some(), level == wire::LEVEL_0_4, "{level} {owner}");
         }
     }
 

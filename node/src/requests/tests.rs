@@ -88,8 +88,8 @@ fn the_first_admin_role_is_granted_only_if_some_client_can_log_in_as_that_user()
     assert!(is_proposed(None, Some(ADMIN_TOKEN)));
 }
 
-/// Returns a leader with the admin of `ADMIN_TOKEN`, who is also the client `ADMIN`. `CLIENT` is the
-/// user ann, who may write all keys and administer those under `a`.
+/// Returns a leader with the admin of `ADMIN_TOKEN`, who is also the client `ADMIN`. `CLIENT` is
+/// the user ann, who may write all keys and administer those under `a`.
 fn leader_with_ann() -> Member {
     let mut leader = Member::leader();
     log_in_as_ann(&mut leader.node);

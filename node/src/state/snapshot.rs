@@ -49,8 +49,8 @@ impl StateEncoder {
     /// Starts a backup. It leaves out the history, whose positions mean nothing in a restored
     /// cluster, and which may hold deleted secrets.
     ///
-    /// A backup of level 6 is labelled as level 5, which has the same formats. Otherwise the `kvcli`
-    /// of version 0.3.0 would refuse to save it. A restored cluster raises the level again.
+    /// A backup of level 6 is labelled as level 5, which has the same formats. Otherwise the
+    /// `kvcli` of version 0.3.0 would refuse to save it. A restored cluster raises the level again.
     pub(crate) fn begin_backup(state: &mut State) -> StateEncoder {
         let empty = state.keyspace.history.restarted(state.position.last.index);
         let mut encoder = StateEncoder::with_history(state, Some(&empty));

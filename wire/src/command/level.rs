@@ -8,8 +8,8 @@ use crate::codec::Version;
 pub const LEVEL_MIN: u16 = 5;
 
 /// The cluster level that version 0.4.0 introduced. From this level on, leases can be imported, and
-/// the keys of a lease without an owner are checked again when a write is applied. Also, expired
-/// keys are deleted only by entries that write no keys, and fewer at a time.
+/// the keys of a lease are checked against the user's roles again when a write is applied. Also,
+/// expired keys are deleted only by entries that write no keys, and fewer at a time.
 pub const LEVEL_0_4: u16 = 6;
 
 /// The highest cluster feature level that this program supports. A release gets a new one if it
