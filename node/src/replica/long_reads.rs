@@ -61,3 +61,25 @@ impl Replica {
         (self.clock.now_us < until_us).then_some(until_us)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Member;
+
+    #[test]
+    fn a_save_is_postponed_for_as_long_as_the_last_sync_took_however_many_pages_follow() {
+        const SYNC_US: u64 = 20_000;
+        let mut member = Member::leader();
+        let replica = &mut member.node.replica;
+        let began_us = replica.clock.now_us;
+        replica.long_reads.saved(SYNC_US, began_us);
+        for since_sync_us in (0..3 * SYNC_US).step_by(1_000) {
+            let now_us = began_us + SYNC_US + since_sync_us;
+            replica.clock.read(now_us);
+            replica.long_reads.page_sent(ClientId(1), true, now_us);
+            let is_postponed = replica.saves_postponed_until_us().is_some();
+            assert_eq!(is_postponed, since_sync_us < SYNC_US, "{since_sync_us} us after the sync");
+        }
+    }
+}
