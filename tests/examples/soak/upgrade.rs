@@ -3,6 +3,7 @@
 
 mod archive; // `kvarchive` before and after the upgrade
 pub(crate) mod arm64; // two architectures instead of two versions
+mod backup; // the way back after the level has risen
 pub(crate) mod mixed; // two versions with a full key history
 mod version; // the programs of one version
 mod workload; // the clients, and what they check
@@ -68,11 +69,10 @@ pub(crate) fn run(release_dir: &Path) -> bool {
             });
         });
     });
-    // A backup job on a machine that nobody has upgraded must go on working.
-    old_admin.run("backup old.backup");
     test.work_and_compare();
     test.workload.finish(&new_admin);
     test.cluster.wait_equal();
+    backup::go_back(test.cluster, &old);
     true
 }
 
