@@ -133,7 +133,7 @@ impl<'a> Upgrade<'a> {
         let leader_name = self.cluster.nodes[leader].name.clone();
         // A stalled disk can cause an election, and then another node may send the snapshot.
         tests::wait::repeat(&format!("{leader_name} sends a snapshot"), || {
-            self.new_admin.run(&format!("transfer-leader {leader_name}"));
+            self.new_admin.transfer_leader(&leader_name);
             // The snapshot would hide it if the follower applied this leader's entries wrongly.
             self.work_and_compare();
             assert!(self.cluster.terminate(follower).success());

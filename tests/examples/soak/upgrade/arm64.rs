@@ -82,7 +82,7 @@ fn run_cluster(native: &Version, arm64: &Version, seconds: u64) {
     let began = Instant::now();
     let mut rounds = 0;
     while began.elapsed().as_secs() < seconds {
-        native_admin.run(&format!("transfer-leader n{}", 1 + rounds % 2));
+        native_admin.transfer_leader(&format!("n{}", 1 + rounds % 2));
         mixed::write_for_a_round(&clerk, &mut random);
         cluster.wait_equal();
         rounds += 1;

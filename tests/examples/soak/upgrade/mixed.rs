@@ -42,7 +42,7 @@ pub(crate) fn run(release_dir: &Path, seconds: u64) -> bool {
         // The first node stays new and the last one old. The one between changes its version, and
         // so loads a snapshot that the other has written.
         restart(&mut cluster, 1, if round % 2 == 0 { &new } else { &old });
-        admin.run(&format!("transfer-leader n{}", 1 + random.usize(..NODES)));
+        admin.transfer_leader(&format!("n{}", 1 + random.usize(..NODES)));
         if round % 3 == 2 {
             let last = clerk.put("last", "").expect("a put").position.0;
             clerk.compact(Index(random.u64(history("oldest") + 1..=last))).expect("a compaction");

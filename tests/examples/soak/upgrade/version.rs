@@ -80,6 +80,15 @@ impl Kvcli {
         self.run(&format!("user token {user} {user}.token"));
     }
 
+    /// Makes the member `name` the leader. A leader refuses this until it has seen the member keep
+    /// up, which can be a few ticks after a restarted member looks healthy.
+    pub(super) fn transfer_leader(&self, name: &str) {
+        tests::wait::repeat(&format!("{name} takes over"), || {
+            let ran = self.try_run(&format!("transfer-leader {name}")).expect_one_of(&[0, 1]);
+            if ran.code == 0 { Ok(()) } else { Err(ran) }
+        });
+    }
+
     /// Returns a command whose children can run the same client as `$KVCLI`.
     pub(super) fn command(&self, args: &str) -> Command {
         let mut command = programs::command(&self.program);
