@@ -263,7 +263,10 @@ fn a_rarely_written_prefix_keeps_its_history_while_that_of_busy_keys_is_trimmed(
         plan.workload.write_us_max = Some(10_000_000); // then no admin compacts
         run(&plan)
     };
-    assert!((1..=4).map(|seed| report(seed).old_reads).sum::<u64>() > 10, "inconclusive");
+    // If the history dropped the wrong changes, only about one run in three would show it.
+    let first = first_seed();
+    let old_reads: u64 = (first..first + 30).map(|seed| report(seed).old_reads).sum();
+    assert!(old_reads > 100, "inconclusive");
 }
 
 /// Runs the plans that `draw` makes from fresh seeds, each with two archivers. Runs at least
