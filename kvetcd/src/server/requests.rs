@@ -68,8 +68,7 @@ impl Requests {
     }
 
     /// Discards the rest of the request body, unless the method takes a stream of requests.
-    /// Otherwise a client could send extra bytes on a call that needs no credentials, and so fill
-    /// the memory for unread frames.
+    /// Otherwise any extra bytes that a client sends would stay in memory until the call ends.
     pub(super) fn skip_rest_unless_stream(&mut self) {
         if !self.has_many {
             self.body = stream::empty().boxed();

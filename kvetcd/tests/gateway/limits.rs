@@ -206,14 +206,19 @@ async fn a_connection_is_still_served_after_a_client_has_reset_its_stream_with_a
 #[tokio::test]
 async fn extra_bytes_after_the_only_request_of_a_grpc_call_are_dropped_and_use_no_memory() {
     let (_cluster, gateway) = start("");
-    let streams = Streams::open(&gateway).await;
-    let (response, mut requests) = begin(&streams, "grpc.health.v1.Health/Watch").await;
-    requests.send_data(frame(PLAIN, b"").into(), false).unwrap();
-    let mut responses = response.await.unwrap().into_body();
-    responses.data().await.unwrap().unwrap();
-    send_all(&mut requests, vec![0; 2 << 20].into()).await;
-    assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
-    assert!(gateway.metric("buffer_bytes") < 100_000);
+    gateway.put("e/1", "the leader of the election e").unwrap();
+    let calls: [(&str, &[u8]); 2] =
+        [("grpc.health.v1.Health/Watch", b""), ("v3electionpb.Election/Observe", b"\x0a\x01e")];
+    for (path, request) in calls {
+        let streams = Streams::open(&gateway).await;
+        let (response, mut requests) = begin(&streams, path).await;
+        requests.send_data(frame(PLAIN, request).into(), false).unwrap();
+        let mut responses = response.await.unwrap().into_body();
+        responses.data().await.unwrap().unwrap();
+        send_all(&mut requests, vec![0; 2 << 20].into()).await;
+        assert_eq!(streams.first_of(1, "Maintenance/Defragment", None).await, Code::Ok);
+        assert!(gateway.metric("buffer_bytes") < 100_000, "{path}");
+    }
 }
 
 #[tokio::test]
