@@ -205,6 +205,24 @@ impl Cluster {
         self.launcher.kill_all().expect("SIGKILL is delivered");
     }
 
+    /// Kills all nodes, and leaves a cluster of only the first one, with the data of `backup`. The
+    /// node's own `kvnode` restores it. The node is not started.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `kvnode restore` fails.
+    pub fn replace_by_backup(&mut self, backup: &Path) {
+        self.kill_all();
+        self.nodes.truncate(1);
+        let node = &self.nodes[0];
+        std::fs::remove_dir_all(&node.data_dir).expect("the data directory");
+        let mut restore = programs::command(&node.kvnode);
+        restore.args(["restore", "--backup"]).arg(backup);
+        restore.arg("--data-dir").arg(&node.data_dir);
+        restore.arg(format!("--new-cluster={}={}", node.name, node.peer_addr));
+        CommandOutput::run(restore, b"").expect_code(0);
+    }
+
     /// Sends SIGTERM to a node, and waits for it to exit.
     ///
     /// # Panics

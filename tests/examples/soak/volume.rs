@@ -6,9 +6,9 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::Instant;
 
+use tests::Cluster;
 use tests::process::{memory_kib, spawn};
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, CommandOutput};
 use wire::Op;
 
 const VALUE_LEN: usize = 2048;
@@ -36,7 +36,10 @@ pub(crate) fn run(nodes: usize, gib: u64) -> bool {
     }
     let backup = cluster.path().join("backup").display().to_string();
     step(cluster, "back up", |cluster| drop(cluster.kvcli(["backup", &backup]).expect_code(0)));
-    step(cluster, "restore", |cluster| restore(cluster, &backup));
+    step(cluster, "restore", |cluster| {
+        cluster.replace_by_backup(backup.as_ref());
+        start(cluster);
+    });
     step(cluster, "read", |cluster| check(cluster, keys, round));
     true
 }
@@ -65,18 +68,6 @@ fn refill(cluster: &mut Cluster, keys: usize, round: usize) {
     }
     cluster.start_node(follower);
     write(cluster, keys, round);
-    start(cluster);
-}
-
-/// Replaces the cluster by a single node with the data of the backup.
-fn restore(cluster: &mut Cluster, backup: &str) {
-    cluster.kill_all();
-    cluster.nodes.truncate(1);
-    let node = &cluster.nodes[0];
-    std::fs::remove_dir_all(&node.data_dir).expect("a directory");
-    let dir = format!("--data-dir={}", node.data_dir.display());
-    let member = format!("--new-cluster={}={}", node.name, node.peer_addr);
-    CommandOutput::kvnode(["restore", "--backup", backup, &dir, &member]).expect_code(0);
     start(cluster);
 }
 

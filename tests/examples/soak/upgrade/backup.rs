@@ -4,8 +4,8 @@
 use std::num::NonZeroU64;
 
 use clerk::{Clerk, Options};
+use tests::Cluster;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, CommandOutput, programs};
 use wire::{LeaseId, LeaseOp, Op};
 
 use super::version::{Kvcli, Version};
@@ -23,16 +23,9 @@ pub(super) fn go_back(mut cluster: Cluster, old: &Version) {
     let keys = admin.run("scan app/");
     admin.run("backup old.backup");
 
-    cluster.kill_all();
-    cluster.nodes.truncate(1);
+    let backup = cluster.path().join("old.backup");
     cluster.nodes[0].kvnode = old.kvnode();
-    let node = &cluster.nodes[0];
-    std::fs::remove_dir_all(&node.data_dir).expect("the data directory");
-    let mut restore = programs::command(old.kvnode());
-    restore.args(["restore", "--backup"]).arg(cluster.path().join("old.backup"));
-    restore.arg("--data-dir").arg(&node.data_dir);
-    restore.arg(format!("--new-cluster={}={}", node.name, node.peer_addr));
-    CommandOutput::run(restore, b"").expect_code(0);
+    cluster.replace_by_backup(&backup);
     cluster.start_all();
     cluster.wait_healthy();
 
