@@ -44,8 +44,9 @@ fn check_gaps(world: &World) {
     let done = writes.clone().filter(|call| matches!(call.outcome, Some(Ok(_))));
     let mut times_us: Vec<u64> = done.filter_map(|call| call.returned_us).collect();
     times_us.sort_unstable();
-    // A new cluster gets half as long again, because it has to connect and to form first.
-    let mut since_us = (gap_us_max / 2).max(SERVES_US);
+    // A new cluster gets twice as long, because it has to connect and to form first. Its first
+    // election needs every vote, so it must be repeated if two nodes stand at the same time.
+    let mut since_us = gap_us_max.max(SERVES_US);
     for at_us in times_us.into_iter().chain([world.now_us]) {
         // The pause after a burst is no gap: some write must have been waiting for that long.
         let has_waited = |call: &Call| {
