@@ -33,7 +33,9 @@ pub struct Cluster {
 pub const CALM_TICKS: u32 = 2000;
 
 impl Cluster {
-    /// Starts a cluster of `size` nodes, and waits until it is healthy.
+    /// Starts a cluster of `size` nodes, and waits until it is healthy and has the level of this
+    /// version. The leader raises the level with a log entry soon after the cluster has formed, and
+    /// that entry must not come between those of a test.
     ///
     /// # Panics
     ///
@@ -42,6 +44,11 @@ impl Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.start_all();
         cluster.wait_healthy();
+        wait_until("the cluster has the level of this version", WAIT_MAX, || {
+            let ran = cluster.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
+            let levels: serde_json::Value = serde_json::from_slice(&ran.stdout).expect("JSON");
+            levels["level"] == wire::LEVEL_MAX
+        });
         cluster
     }
 

@@ -77,9 +77,6 @@ fn a_rolling_upgrade_can_be_rolled_back_until_the_feature_level_is_raised() {
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let this = wire::LEVEL_MAX;
     let next = wire::LEVEL_MAX + 1;
-    wait_until("the cluster has the level of this version", WAIT_MAX, || {
-        levels(&cluster).current == this
-    });
     cluster
         .kvcli(["cluster", "pin-level", "999"])
         .expect_code(1)
