@@ -11,6 +11,7 @@
 //! nothing of the first leader would be left.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use crate::entry::{EntryKind, EntryMeta};
 use crate::message::Message;
@@ -56,7 +57,8 @@ impl Raft {
             ElectionReason::Silence
         };
         let answers = BTreeMap::from([(self.config.id, true)]);
-        self.become_role(Role::PreCandidate(VoteTally { answers, timer, reason }));
+        let supporters = Vec::new();
+        self.become_role(Role::PreCandidate(VoteTally { answers, supporters, timer, reason }));
         let EntryId { index: last_log_index, term: last_log_term } = self.log.last();
         let message =
             Message::PreVote { term: self.hard_state.term.next(), last_log_index, last_log_term };
@@ -77,7 +79,6 @@ impl Raft {
                 timeout_ticks,
                 quick_attempts_left: Some(QUICK_ATTEMPTS_MAX),
                 is_prompt: true,
-                supporter_ticks: 0,
             },
             true => self.normal_timer(),
         };
@@ -151,7 +152,7 @@ impl Raft {
     /// stays.
     pub(crate) fn contest(&mut self) {
         let timer = self.normal_timer();
-        self.become_candidate(timer, ElectionReason::Silence);
+        self.become_candidate(timer, ElectionReason::Silence, Vec::new());
     }
 
     pub(crate) fn handle_pre_vote(&mut self, from: NodeId, term: Term, last: EntryId) {
@@ -258,7 +259,7 @@ impl Raft {
         let ticks = u64::from(timer.timeout_ticks);
         let measured_ticks = match self.leader() {
             Some(leader) => self.timeouts.of_leader(leader),
-            None => self.timeouts.majority_ticks.max(timer.supporter_ticks),
+            None => self.timeouts.majority_ticks.max(self.supporter_ticks()),
         };
         match (&self.role, timer.quick_attempts_left) {
             // Asking again does no harm, and late answers count for the next attempt.
@@ -273,6 +274,14 @@ impl Raft {
                 ticks * u64::from(measured_ticks.max(shortest)) / u64::from(shortest)
             }
         }
+    }
+
+    /// Returns the longest timeout, in ticks, among the supporters whose votes this candidate still
+    /// expects, or 0 if there are none.
+    fn supporter_ticks(&self) -> u32 {
+        let Role::Candidate(tally) = &self.role else { return 0 };
+        let awaited = tally.supporters.iter().filter(|voter| !tally.answers.contains_key(voter));
+        awaited.filter_map(|voter| self.timeouts.measured(*voter)).max().unwrap_or(0)
     }
 
     /// Accepts `leader`, which has sent an append or heartbeat in the current term, as this node's
@@ -313,10 +322,17 @@ impl Raft {
     }
 
     /// Enters the next term as a candidate, and requests votes. In a transfer the others vote
-    /// although they hear the leader, because it has asked for the election.
-    pub(crate) fn become_candidate(&mut self, timer: Timer, reason: ElectionReason) {
+    /// although they hear the leader, because it has asked for the election. `supporters` are the
+    /// voters that have granted a pre-vote.
+    pub(crate) fn become_candidate(
+        &mut self,
+        timer: Timer,
+        reason: ElectionReason,
+        supporters: Vec<NodeId>,
+    ) {
         self.enter_term(self.hard_state.term.next(), Some(self.config.id));
-        self.become_role(Role::Candidate(VoteTally { answers: BTreeMap::new(), timer, reason }));
+        let answers = BTreeMap::new();
+        self.become_role(Role::Candidate(VoteTally { answers, supporters, timer, reason }));
         self.request_votes();
     }
 
@@ -412,16 +428,15 @@ impl Raft {
         let reason = tally.reason;
         match self.role.name() {
             RoleName::PreCandidate => {
-                let supporters = tally.answers.keys().filter(|voter| grants(**voter));
-                let timeouts = supporters.filter_map(|voter| self.timeouts.measured(*voter));
-                let supporter_ticks = timeouts.max().unwrap_or(0);
+                let supporters = tally.answers.keys().copied().filter(|voter| grants(*voter));
+                let supporters = supporters.collect();
                 // After the loss of a leader's process, keep the election timeout short, too: two
                 // nodes that asked at once must not wait for a whole timeout.
                 let timer = match tally.timer.quick_attempts_left {
                     Some(_) => Timer { ticks: 0, ..tally.timer.clone() },
                     None => self.normal_timer(),
                 };
-                self.become_candidate(Timer { supporter_ticks, ..timer }, reason);
+                self.become_candidate(timer, reason, supporters);
             }
             _ => self.become_leader(),
         }

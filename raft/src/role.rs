@@ -1,6 +1,7 @@
 //! The four roles, each with its own state. For example, only a leader has `progress`.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::fmt;
 
 use crate::pending_reads::{FollowerReads, LeaderReads};
@@ -63,10 +64,6 @@ pub(crate) struct Timer {
     /// Whether the election timeout is not lengthened for slow disks and links, because the leader
     /// is known to be gone and there is no slow message to wait for.
     pub(crate) is_prompt: bool,
-    /// The longest reply timeout, in ticks, among the voters that have granted this candidate a
-    /// pre-vote. The candidate waits at least that long for their real votes, even if other nodes
-    /// are faster.
-    pub(crate) supporter_ticks: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -90,6 +87,10 @@ impl Follower {
 #[derive(Clone, Debug)]
 pub(crate) struct VoteTally {
     pub(crate) answers: BTreeMap<NodeId, bool>,
+    /// The voters that have granted this candidate a pre-vote; empty for a pre-candidate. Until one
+    /// of them answers, the candidate waits as long as that voter may need, even if other nodes are
+    /// faster.
+    pub(crate) supporters: Vec<NodeId>,
     pub(crate) timer: Timer,
     pub(crate) reason: ElectionReason,
 }

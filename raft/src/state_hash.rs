@@ -62,10 +62,10 @@ impl Raft {
             Role::Follower(Follower { leader, timer: _, reads, offered }) => {
                 (0u8, leader, reads, offered).hash(hasher)
             }
-            Role::PreCandidate(VoteTally { answers, timer: _, reason: _ }) => {
+            Role::PreCandidate(VoteTally { answers, supporters: _, timer: _, reason: _ }) => {
                 (1u8, answers).hash(hasher)
             }
-            Role::Candidate(VoteTally { answers, timer: _, reason: _ }) => {
+            Role::Candidate(VoteTally { answers, supporters: _, timer: _, reason: _ }) => {
                 (2u8, answers).hash(hasher)
             }
             Role::Leader(leader) => {

@@ -140,7 +140,7 @@ impl Raft {
             && self.membership.voters.contains(&self.config.id)
         {
             let timer = self.normal_timer();
-            self.become_candidate(timer, ElectionReason::Transfer);
+            self.become_candidate(timer, ElectionReason::Transfer, Vec::new());
         }
     }
 }

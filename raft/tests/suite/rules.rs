@@ -127,6 +127,57 @@ fn a_leader_that_lost_its_majority_campaigns_soon_even_if_peers_are_measured_as_
     assert_eq!(cluster.raft(1).role(), RoleName::PreCandidate);
 }
 
+/// Returns node 1 of three as a candidate in term 2. Node 2, whose timeout is 500 ticks, has
+/// granted its pre-vote. Node 3 is silent.
+fn candidate_with_a_slow_supporter() -> Cluster {
+    let mut cluster = Cluster::build(3, vec![(config(1, 3), start(1, &[], 0))]);
+    cluster.input(1, |raft| raft.set_timeouts(0, [(NodeId(2), 500)]));
+    cluster.input(1, Raft::campaign);
+    cluster.step(1, 2, pre_vote_reply(2, true));
+    assert_eq!(cluster.raft(1).role(), RoleName::Candidate);
+    cluster
+}
+
+/// Returns the number of ticks until node 1 asks for pre-votes again.
+fn ticks_until_next_attempt(cluster: &mut Cluster) -> Option<u32> {
+    (1..=1_000).find(|_| {
+        cluster.tick(1, 1);
+        cluster.raft(1).role() == RoleName::PreCandidate
+    })
+}
+
+#[test]
+fn a_candidate_waits_for_the_vote_of_a_slow_supporter() {
+    let ticks = ticks_until_next_attempt(&mut candidate_with_a_slow_supporter());
+    assert!(matches!(ticks, Some(500..1_000)), "{ticks:?}");
+}
+
+/// The supporter may have voted for a rival that has failed since. If this candidate has the longer
+/// log, nobody else can win, so the cluster has no leader for as long as it waits.
+#[test]
+fn a_candidate_stops_waiting_for_a_slow_supporter_that_refuses_its_vote() {
+    let mut cluster = candidate_with_a_slow_supporter();
+    cluster.step(1, 2, vote_reply(2, false));
+    let ticks = ticks_until_next_attempt(&mut cluster);
+    assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
+}
+
+#[test]
+fn a_candidate_stops_waiting_for_a_slow_supporter_that_is_in_a_later_term() {
+    let mut cluster = candidate_with_a_slow_supporter();
+    cluster.step(1, 2, vote_reply(3, false));
+    let ticks = ticks_until_next_attempt(&mut cluster);
+    assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
+}
+
+#[test]
+fn a_candidates_timeout_falls_when_its_supporter_is_measured_as_fast_again() {
+    let mut cluster = candidate_with_a_slow_supporter();
+    cluster.input(1, |raft| raft.set_timeouts(0, [(NodeId(2), 1)]));
+    let ticks = ticks_until_next_attempt(&mut cluster);
+    assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
+}
+
 #[test]
 fn the_timeout_of_a_transfer_restarts_when_the_target_is_told_to_campaign() {
     let mut cluster = Cluster::new(3);
