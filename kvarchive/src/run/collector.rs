@@ -40,7 +40,7 @@ pub(super) struct Collector {
     digest: Option<u64>,
     /// The latest time at which the cluster is known to have been at `last`.
     time_ms: Option<u64>,
-    /// Whether a clock was wrong for one of the collected entries, so that the object gets no time.
+    /// Whether a clock was wrong for a collected entry, so that the object gets no timestamp.
     is_doubtful: bool,
     /// Whether a reply, even one without entries, has been added since the last object was closed.
     has_news: bool,

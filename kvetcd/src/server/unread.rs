@@ -48,7 +48,7 @@ pub(super) fn on_demand(body: Incoming) -> Messages<Bytes> {
 /// The state that limits the memory of one connection's unread HTTP/2 frames: the quotas that they
 /// are charged to, and whether the socket may be read.
 pub(super) struct Unread {
-    /// The quota that frames are charged to until the connection makes an authenticated call.
+    /// The quota for unread HTTP/2 frames until the connection makes an authenticated call.
     open_memory: Arc<Account>,
     /// The quota that frames are charged to after an authenticated call: a part of the quota of the
     /// user who made the latest one.

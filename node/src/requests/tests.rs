@@ -198,7 +198,7 @@ fn a_node_that_is_behind_does_not_report_a_client_with_an_unknown_token_as_anony
 }
 
 #[test]
-fn a_leader_with_an_expired_lease_logs_one_expire_entry_for_every_32_written_keys() {
+fn a_leader_logs_an_expire_entry_per_32_written_keys_while_expired_leases_await_removal() {
     let mut leader = Member::leader();
     leader.tick(1);
     let Member { mut node, .. } = leader;

@@ -50,8 +50,8 @@ impl Withdrawals {
         self.0.extend(Withdrawal::of(change).map(|withdrawal| (entry, withdrawal)));
     }
 
-    /// Forgets the withdrawals up to the entry that was just `applied`. Those of an earlier term
-    /// go too, because they have either been applied before it, or were lost.
+    /// Stops tracking the proposed removals of permissions up to the entry that was just `applied`.
+    /// Those of an earlier term go too, because they were either applied before it or lost.
     pub(super) fn forget_up_to(&mut self, applied: EntryId) {
         let is_over = |(entry, _): &mut (EntryId, Withdrawal)| {
             entry.index <= applied.index || entry.term < applied.term

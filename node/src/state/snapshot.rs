@@ -608,7 +608,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_of_level_6_has_level_5_and_keeps_its_pin() {
+    fn a_backup_of_a_level_6_cluster_is_labelled_level_5_and_keeps_the_pinned_level() {
         let mut state = state();
         let pinned = Some(wire::LEVEL_0_4);
         state.level = ClusterLevel { level: wire::LEVEL_0_4, version: "0.4.0".into(), pinned };
