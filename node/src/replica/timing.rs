@@ -49,6 +49,8 @@ struct Peer {
     silent_ticks: u32,
     /// Whether the peer's process has exited since its last pong.
     has_ended: bool,
+    /// The number of pongs from the peer since this node's disk last stalled.
+    pongs_since_stall: u32,
 }
 
 /// Durations of one exchange with a peer, which is a round trip and a sync, in microseconds.
@@ -77,11 +79,33 @@ impl Timing {
         if self.sync.next_us.min(self.sync.recent_us) < sync_us {
             self.sync = self.syncs.estimate(now_us); // pings are answered before the next tick
         }
+        self.note_stall(sync_us);
     }
 
     pub(super) fn has_read(&mut self, read_us: u64, now_us: u64) {
         self.reads.add(read_us, now_us);
         self.read = self.reads.estimate(now_us);
+        self.note_stall(read_us);
+    }
+
+    /// Restarts the counts of pongs if a wait for the disk was about as long as the longest recent
+    /// one.
+    fn note_stall(&mut self, waited_us: u64) {
+        if self.stall_us() <= 2 * waited_us {
+            for peer in self.peers.values_mut() {
+                peer.pongs_since_stall = 0;
+            }
+        }
+    }
+
+    /// Returns whether a burst that has stalled this node's disk may still hold up `leader`,
+    /// without showing in the measurements that the leader has reported.
+    fn may_share_stall(&self, leader: NodeId) -> bool {
+        // If this disk has been slow for a while, the leader has long reported whether its own is.
+        let is_sudden = 2 * self.sync.steady_us < self.stall_us();
+        // The first pong may have been sent before the stall, but the second answers a later ping.
+        let has_reported = self.peers.get(&leader).is_some_and(|peer| 2 <= peer.pongs_since_stall);
+        is_sudden && !has_reported
     }
 
     /// Returns the longest recent wait for the disk, in a sync or a read, apart from outliers.
@@ -100,6 +124,7 @@ impl Timing {
         peer.timings = timings;
         peer.silent_ticks = 0;
         peer.has_ended = false;
+        peer.pongs_since_stall = peer.pongs_since_stall.saturating_add(1);
     }
 
     /// Notes that the process of a peer has ended, so that no timeout relies on its speed.
@@ -188,10 +213,10 @@ impl Replica {
             timeout_ticks(majority_us, tick_us),
             peers.map(|(id, peer)| (*id, timeout_ticks(peer.longest_us(), tick_us))),
         );
-        // A burst often stalls all disks at once. If this disk has been slow for a while, the
-        // figures of the leader show whether its own is, too.
-        let is_sudden = 2 * self.timing.sync.steady_us < stall_us;
-        self.raft.set_sudden_timeout(if is_sudden { timeout_ticks(stall_us, tick_us) } else { 0 });
+        // A burst often stalls all disks at once.
+        let is_shared =
+            self.raft.leader().is_some_and(|leader| self.timing.may_share_stall(leader));
+        self.raft.set_sudden_timeout(if is_shared { timeout_ticks(stall_us, tick_us) } else { 0 });
         self.log_timeout();
     }
 

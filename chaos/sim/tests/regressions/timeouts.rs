@@ -148,6 +148,40 @@ fn failover_stays_fast_when_one_leader_after_another_hangs() {
     }
 }
 
+/// Without further writes, the slow sync remains the follower's last measurement of its disk.
+#[test]
+fn a_past_slow_sync_of_a_follower_does_not_delay_the_replacement_of_a_hanging_leader() {
+    let mut cluster = cluster();
+    write_for_ms(&mut cluster, 1_000);
+    let leader = cluster.one_leader();
+    let follower = (leader + 1) % 3;
+    cluster.set_sync_ms(follower, 2_000);
+    cluster.write(leader, &PUT);
+    cluster.run_for_ms(100);
+    assert!(cluster.is_blocked(follower));
+    cluster.set_sync_ms(follower, 1);
+    cluster.run_for_ms(2_500);
+    assert_fast_failover(&mut cluster);
+}
+
+#[test]
+fn a_burst_that_stalls_the_leaders_disk_longer_than_the_others_causes_no_election() {
+    let mut cluster = cluster();
+    write_for_ms(&mut cluster, 1_000);
+    let leader = cluster.one_leader();
+    let term = cluster.term(leader);
+    for node in 0..3 {
+        cluster.set_sync_ms(node, if node == leader { 2_000 } else { 500 });
+    }
+    cluster.write(leader, &PUT);
+    cluster.run_for_ms(100);
+    for node in 0..3 {
+        cluster.set_sync_ms(node, 1);
+    }
+    write_for_ms(&mut cluster, 3_000);
+    assert_eq!([0, 1, 2].map(|node| cluster.term(node)), [term; 3]);
+}
+
 #[test]
 fn a_stall_of_all_nodes_at_once_causes_no_election() {
     let mut cluster = cluster();
