@@ -471,7 +471,10 @@ impl Server {
                         return Err(CloseReason::refused_by_peer(frame.body));
                     }
                     match wire::decode_peer(frame)? {
-                        PeerFrame::Ping => wire::encode_pong(node.timings(from), output.buffer()),
+                        PeerFrame::Ping => {
+                            let timings = node.timings(from, clock.micros(received));
+                            wire::encode_pong(timings, output.buffer())
+                        }
                         PeerFrame::Pong { .. } | PeerFrame::Progress => {
                             return Err(CloseReason::Violation(
                                 "a reply without a request".to_owned(),

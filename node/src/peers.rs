@@ -236,10 +236,11 @@ impl Node {
         }
     }
 
-    /// Returns the measurements that this node sends to `to` in a pong.
-    pub fn timings(&self, to: NodeId) -> Timings {
+    /// Returns the measurements that this node sends to `to` in a pong at the time `now_us`.
+    pub fn timings(&self, to: NodeId, now_us: u64) -> Timings {
         let replica = &self.replica;
-        let wall_ms = replica.announcements.has_details(to).then(|| replica.own_wall_ms());
+        let wall_ms =
+            replica.announcements.has_details(to).then(|| replica.wall_clock.own_ms(now_us));
         replica.timing.own(replica.history.own, wall_ms)
     }
 

@@ -436,7 +436,7 @@ fn a_follower_of_version_0_3_is_sent_no_newer_pong_fields_or_busy_reasons() {
         member.node.state.users.apply("", &wire::UserOp::Add { name: "ann" });
         let hello = member.node.replica.announcements.heard.get_mut(&NodeId(2)).expect("greeted");
         hello.details = hello.details.filter(|_| is_new);
-        assert_eq!(member.node.timings(NodeId(2)).wall_ms.is_some(), is_new);
+        assert_eq!(member.node.timings(NodeId(2), 0).wall_ms.is_some(), is_new);
 
         let request = wire::Request::PinLevel { level: None };
         member.node.forwarded(NodeId(2), 7, wire::Credentials::default(), request);

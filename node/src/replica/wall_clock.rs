@@ -57,6 +57,11 @@ impl Reading {
 }
 
 impl WallClock {
+    /// Returns what this node's wall clock shows at the monotonic time `now_us`.
+    pub(crate) fn own_ms(&self, now_us: u64) -> u64 {
+        now_us.wrapping_add(self.offset_us) / 1000
+    }
+
     /// Notes the clock of a peer, from a message that has taken up to `delay_us`.
     pub(crate) fn heard(&mut self, peer: NodeId, wall_ms: u64, delay_us: u64, now_us: u64) {
         // A slower message would agree with almost any time.
@@ -99,7 +104,7 @@ impl Replica {
 
     /// The time of this node's own clock.
     pub(crate) fn own_wall_ms(&self) -> u64 {
-        self.clock.now_us.wrapping_add(self.wall_clock.offset_us) / 1000
+        self.wall_clock.own_ms(self.clock.now_us)
     }
 
     /// Returns the wall-clock timestamp for a new log entry. While no majority agrees on the time,
