@@ -25,8 +25,7 @@ pub struct Report {
     pub committed: u64,
     /// The number of transactions that had no effect because a check did not hold.
     pub checks_failed: u64,
-    /// The number of final writes that ended as unknown during a membership change, and were
-    /// retried.
+    /// The number of final writes that ended as unknown, and were retried.
     pub last_writes_lost: u64,
     /// The number of answered gets.
     pub reads: u64,

@@ -104,13 +104,14 @@ fn note_resumed(world: &mut World, call_index: usize) {
     }
 }
 
-/// Counts a client request whose outcome is unknown. If it is the run's final write and a
-/// membership change is under way, schedules a retry.
+/// Counts a client request whose outcome is unknown. If it is the run's final write, schedules a
+/// retry.
 fn note_unknown(world: &mut World, call_index: usize) {
     world.report.unknown += 1;
-    // The operator may switch off a removed node that has just taken the write. A session
-    // that began at its old state may have expired.
-    if world.last_write == Some(call_index) && world.member_change.is_some() {
+    // An attempt can get lost even now: the operator may switch off a removed node that has just
+    // taken it, or the leader may hold it during a transfer to an impaired node. Meanwhile the
+    // session may expire.
+    if world.last_write == Some(call_index) {
         world.report.last_writes_lost += 1;
         world.after(LAST_WRITE_AGAIN_US, Event::Clerks(Due::LastWrite));
     }

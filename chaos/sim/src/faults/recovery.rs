@@ -246,7 +246,7 @@ fn write_late(world: &mut World, clerk: u64) -> usize {
 }
 
 /// Returns whether the write from [`begin_last_write`] has succeeded. Older clients may be told
-/// that their sessions have expired, which is allowed; a new one may not.
+/// that their sessions have expired, which is allowed; a new one must get through.
 pub(crate) fn last_write_is_done(world: &World) -> bool {
     world.last_write.is_some_and(|call| matches!(world.clerks.calls[call].outcome, Some(Ok(_))))
 }
