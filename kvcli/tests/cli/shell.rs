@@ -136,50 +136,75 @@ fn a_shell_without_commands_sends_no_request() {
     assert!(node.asked().is_empty());
 }
 
+/// A `kvcli shell` on a pseudo-terminal.
+struct InteractiveShell {
+    child: std::process::Child,
+    terminal: File,
+    /// The output that has been read, but not yet been expected.
+    unseen: String,
+}
+
+impl InteractiveShell {
+    /// Starts a shell that talks to `node`, and keeps its history below `home`.
+    fn start(node: &Fake, home: &std::path::Path) -> InteractiveShell {
+        let OpenptyResult { master, slave } = openpty(None, None).expect("a terminal");
+        let mut shell = command_at(&[node]);
+        shell.arg("shell").env("XDG_STATE_HOME", home).env("TERM", "xterm");
+        let duplicate = || slave.try_clone().expect("a free descriptor");
+        shell.stdin(duplicate()).stdout(duplicate()).stderr(duplicate());
+        let child = shell.spawn().expect("kvcli runs");
+        InteractiveShell { child, terminal: File::from(master), unseen: String::new() }
+    }
+
+    /// Reads the shell's output up to the end of the next `text`.
+    fn read_until(&mut self, text: &str) {
+        loop {
+            if let Some((_, rest)) = self.unseen.split_once(text) {
+                self.unseen = rest.to_owned();
+                return;
+            }
+            let mut bytes = [0; 1024];
+            let count = self.terminal.read(&mut bytes).expect("the shell still runs");
+            self.unseen += &String::from_utf8_lossy(&bytes[..count]);
+        }
+    }
+
+    fn type_in(&mut self, keys: &str) {
+        self.terminal.write_all(keys.as_bytes()).expect("the terminal is open");
+    }
+
+    /// Waits until the shell has ended, and returns its exit code.
+    fn exit_code(mut self) -> Option<i32> {
+        self.child.wait().expect("it ends").code()
+    }
+}
+
 #[test]
 fn an_interactive_shell_completes_words_shows_exit_codes_and_saves_typed_lines() {
     let node = Fake::new(Behaviour::Serves);
     let home = tempfile::tempdir().unwrap();
-    let OpenptyResult { master, slave } = openpty(None, None).expect("a terminal");
-    let mut shell = command_at(&[&node]);
-    shell.arg("shell").env("XDG_STATE_HOME", home.path()).env("TERM", "xterm");
-    shell.stdin(slave.try_clone().unwrap()).stdout(slave.try_clone().unwrap()).stderr(slave);
-    let mut child = shell.spawn().expect("kvcli runs");
-    drop(shell); // closes its descriptors of the terminal
-    let mut terminal = File::from(master);
-    let mut unseen = String::new();
-    let mut until = |said: &str| {
-        while !unseen.contains(said) {
-            let mut bytes = [0; 1024];
-            let count = terminal.try_clone().unwrap().read(&mut bytes).expect("it goes on");
-            unseen += &String::from_utf8_lossy(&bytes[..count]);
-        }
-        unseen = unseen.split_off(unseen.find(said).unwrap() + said.len());
-    };
-    let mut keyboard = terminal.try_clone().unwrap();
-    let mut type_in = |keys: &str| keyboard.write_all(keys.as_bytes()).unwrap();
-    until("kvcli> ");
-    type_in("appe\t\t'a long key' 'typed value'\r"); // the second Tab changes nothing
-    until("OK");
-    until("kvcli> ");
-    type_in("get 'a lo\t\r");
-    until("'a long key'");
-    until("typed value");
-    until("kvcli> ");
-    type_in("help\r");
-    until("exit, quit");
-    until("kvcli> ");
-    type_in("get nothing\r");
-    until("[exit 1]");
-    until("kvcli> ");
-    type_in(" put secret s\r");
-    until("OK");
-    until("kvcli> ");
-    type_in("half a line\x03");
-    until("kvcli> ");
-    type_in("\x04");
-    assert_eq!(child.wait().unwrap().code(), Some(0));
-    let _ = terminal.read_to_end(&mut Vec::new());
+    let mut shell = InteractiveShell::start(&node, home.path());
+    shell.read_until("kvcli> ");
+    shell.type_in("appe\t\t'a long key' 'typed value'\r"); // the second Tab changes nothing
+    shell.read_until("OK");
+    shell.read_until("kvcli> ");
+    shell.type_in("get 'a lo\t\r");
+    shell.read_until("'a long key'");
+    shell.read_until("typed value");
+    shell.read_until("kvcli> ");
+    shell.type_in("help\r");
+    shell.read_until("exit, quit");
+    shell.read_until("kvcli> ");
+    shell.type_in("get nothing\r");
+    shell.read_until("[exit 1]");
+    shell.read_until("kvcli> ");
+    shell.type_in(" put secret s\r");
+    shell.read_until("OK");
+    shell.read_until("kvcli> ");
+    shell.type_in("half a line\x03");
+    shell.read_until("kvcli> ");
+    shell.type_in("\x04");
+    assert_eq!(shell.exit_code(), Some(0));
     assert_eq!(node.value(b"a long key"), Some(b"typed value".to_vec()));
     let file = home.path().join("kvcli/history");
     let history = std::fs::read_to_string(&file).unwrap();
@@ -194,6 +219,20 @@ fn an_interactive_shell_completes_words_shows_exit_codes_and_saves_typed_lines()
         0,
         "for the user alone"
     );
+}
+
+#[test]
+fn an_interactive_shell_runs_all_lines_that_are_pasted_at_once() {
+    let node = Fake::new(Behaviour::Serves);
+    let home = tempfile::tempdir().unwrap();
+    let mut shell = InteractiveShell::start(&node, home.path());
+    shell.read_until("kvcli> ");
+    shell.type_in("put first 1\rput second 2\r");
+    shell.read_until("OK");
+    shell.read_until("kvcli> ");
+    shell.type_in("exit\r");
+    assert_eq!(shell.exit_code(), Some(0));
+    assert_eq!(node.value(b"second"), Some(b"2".to_vec()));
 }
 
 #[test]
