@@ -7,7 +7,7 @@ use launcher::{Node, spawn};
 use serde_json::Value;
 use test_support::effort;
 use tests::load::Load;
-use tests::wait::{WAIT_MAX, wait_until};
+use tests::wait::{WAIT_MAX, wait_for, wait_until};
 use tests::{Cluster, CommandOutput, programs, unique};
 
 /// Adds the node `name` to the cluster: runs `kvcli member` with `args`, and then the `kvnode`
@@ -112,9 +112,12 @@ fn a_member_restarted_from_an_old_disk_copy_is_refused_and_status_advises_replac
     std::fs::rename(&copy, &dir).expect("the copy");
     cluster.start_node(copied);
     let advice = format!("kvcli member replace {}", cluster.nodes[copied].name);
-    let status = || format!("{}", cluster.kvcli(["status"]));
-    wait_until("status says what to do", WAIT_MAX, || status().contains(&advice));
-    assert!(status().contains("had acknowledged"), "{}", status());
+    // The node forgets the refusal for a moment whenever a peer dials it, so one status is judged.
+    let status = wait_for("status says what to do", WAIT_MAX, || {
+        let status = format!("{}", cluster.kvcli(["status"]));
+        if status.contains(&advice) { Ok(status) } else { Err(status) }
+    });
+    assert!(status.contains("had acknowledged"), "{status}");
 }
 
 #[test]
