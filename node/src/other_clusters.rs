@@ -174,6 +174,21 @@ mod tests {
     }
 
     #[test]
+    fn a_node_reports_a_refusal_until_a_peer_accepts_it_and_not_only_until_one_dials_it() {
+        let mut node = Member::leader().node;
+        let by = Refuser { node: N2, ..node.refuser() };
+        let refusal = Refused { reason: RefusedReason::OldCopy, message: "replace n1".into() };
+        node.refused(N2, refusal, Some(&by));
+
+        let answer = PeerHello { node: N2, disk_id: DiskId(2), ..node.hello(None) };
+        let dial = PeerHello { to: Some(node.raft().id()), ..answer.clone() };
+        node.greeted(&dial).expect("a member");
+        assert_eq!(node.status().refused, "replace n1");
+        node.greeted(&answer).expect("a member");
+        assert_eq!(node.status().refused, "");
+    }
+
+    #[test]
     fn peers_of_another_cluster_with_the_same_id_are_refused_and_briefly_reported() {
         let Member { mut node, now_us, .. } = Member::leader();
         for number in 0..2 * MEMBERS_MAX {

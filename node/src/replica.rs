@@ -526,7 +526,10 @@ impl Replica {
         if let Some(details) = hello.details {
             self.wall_clock.greeted(hello.node, details.wall_ms, self.clock.now_us);
         }
-        self.announcements.refused = None;
+        // Only an answer shows that the peer accepts this node. One that dials has not checked yet.
+        if hello.to.is_none() {
+            self.announcements.refused = None;
+        }
         self.announcements.greeted_from(members, hello);
         self.announce_members(members);
         Ok(())

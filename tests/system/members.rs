@@ -112,7 +112,7 @@ fn a_member_restarted_from_an_old_disk_copy_is_refused_and_status_advises_replac
     std::fs::rename(&copy, &dir).expect("the copy");
     cluster.start_node(copied);
     let advice = format!("kvcli member replace {}", cluster.nodes[copied].name);
-    // The node forgets the refusal for a moment whenever a peer dials it, so one status is judged.
+    // A follower accepts the node until the refusal is in its log, so the advice may come and go.
     let status = wait_for("status says what to do", WAIT_MAX, || {
         let status = format!("{}", cluster.kvcli(["status"]));
         if status.contains(&advice) { Ok(status) } else { Err(status) }

@@ -53,7 +53,7 @@ pub(crate) struct Announcements {
     in_log: BTreeMap<Index, AnnouncedDisk>,
     /// The addresses of members that have restarted since their last announcement in the log.
     moved: BTreeMap<NodeId, Location>,
-    /// The message with which a peer has refused this node, until a greeting succeeds again.
+    /// The message with which a peer has refused this node, until a peer accepts it again.
     pub(crate) refused: Option<String>,
     /// Whether the known addresses are due to be sent to all peers.
     has_new_addresses: bool,
