@@ -28,6 +28,9 @@ use crate::users::Caller;
 const NO_ID: i64 = -1;
 /// The maximum number of watchers on one stream that may read from the cluster concurrently.
 const CATCHING_UP_MAX: usize = 32;
+/// The maximum number of revisions that a watcher may have read at once, and still get a separate
+/// response for each.
+const SEPARATE_REVISIONS_MAX: usize = 16;
 const STALLED: &str = "kvetcd: the client did not read its events: watch again after the last one";
 
 struct Stream {
@@ -287,11 +290,20 @@ impl Stream {
 
     /// Sends what a watcher has read, or cancels it.
     async fn deliver(&mut self, id: i64, read: Result<Events>) -> Result<()> {
-        let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
         let Buffered { value: events, buffer } = match read {
             Ok(events) => events,
             Err(error) => return self.cancel(id, error).await,
         };
+        for group in group_into_responses(events) {
+            self.send_events(id, Buffered { value: group, buffer: buffer.clone() }).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a watcher the events of whole revisions, in one response or in its fragments.
+    async fn send_events(&mut self, id: i64, events: Events) -> Result<()> {
+        let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
+        let Buffered { value: events, buffer } = events;
         // Clients resume after the revision of the header, so it is not ahead of the events.
         let revision = events.last().map_or(0, |last| last.position.0);
         let events: Vec<Event> = events.into_iter().filter_map(|one| watch.event(one)).collect();
@@ -405,6 +417,21 @@ impl Stream {
             code => format!("rpc error: code = {code:?} desc = {}", status.message()),
         }
     }
+}
+
+/// Divides the events that a watcher has read among responses.
+///
+/// etcd sends each revision separately to a watcher that keeps up, and some programs rely on that,
+/// for example by looking only at the first event. A watcher that is further behind gets all events
+/// together, as with etcd, because that lets it catch up.
+fn group_into_responses(events: Vec<KeyEvent>) -> Vec<Vec<KeyEvent>> {
+    let revisions = events.chunk_by(|earlier, later| earlier.position == later.position);
+    let event_counts = Vec::from_iter(revisions.map(<[KeyEvent]>::len));
+    if event_counts.len() > SEPARATE_REVISIONS_MAX {
+        return vec![events];
+    }
+    let mut events = events.into_iter();
+    event_counts.into_iter().map(|count| events.by_ref().take(count).collect()).collect()
 }
 
 /// Splits events into parts of at most `len_max` bytes, or of one event.

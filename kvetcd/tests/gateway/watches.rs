@@ -78,6 +78,27 @@ fn a_revision_is_split_only_for_a_watcher_that_wants_fragments() {
 }
 
 #[test]
+fn each_revision_has_its_own_response_unless_the_watcher_is_far_behind() {
+    let (cluster, gateway) = start("");
+    let clerk = cluster.clerk();
+    let puts =
+        Vec::from_iter((0..16).map(|number| gateway.put(&format!("k{number}"), "").unwrap()));
+    clerk.delete_prefix("k").unwrap();
+    let watch = |start: i64| gateway.watch(all_keys(json!({"start_revision": start})));
+
+    let mut close_behind = watch(puts[1]);
+    for put in &puts[1..] {
+        let response = close_behind.next().unwrap();
+        assert_eq!(response["events"].as_array().unwrap().len(), 1);
+        assert_eq!(revision(&response), *put);
+    }
+    assert_eq!(close_behind.events().len(), 16, "the deletes have one revision");
+
+    let mut far_behind = watch(puts[0]);
+    assert_eq!(far_behind.events().len(), 16 + 16);
+}
+
+#[test]
 fn a_notification_of_progress_follows_all_events_up_to_its_revision() {
     let (cluster, gateway) = start("");
     let clerk = cluster.clerk();
