@@ -26,10 +26,9 @@ use self::target::Comparison;
 use crate::log;
 use crate::options::{ClusterOptions, time, url};
 
-const EXAMPLES: &str =
-    "Users and the history are not copied, and etcd is only read. If the cluster has \
-users, you must be an
-admin of all keys. After a failure, run the same command again.
+const EXAMPLES: &str = "\
+Users and the history are not copied, and etcd is only read. If the cluster has users, you must be
+an admin of all keys. After a failure, run the same command again.
 
 Examples:
   kvetcd import http://127.0.0.1:12379 --endpoints 127.0.0.1:7117
