@@ -16,7 +16,7 @@ pub mod write; // writes of one key, and conditions
 
 pub use key::validate_key;
 use lease::{LeaseOp, NewLease};
-pub use level::{ClusterLevel, LEVEL_0_4, LEVEL_MAX, LEVEL_MIN};
+pub use level::{ClusterLevel, LEVEL_0_4, LEVEL_0_5, LEVEL_MAX, LEVEL_MIN};
 use lock::LockOp;
 pub use member::{Announce, Member, MemberRole};
 use raft::{Index, NodeId};

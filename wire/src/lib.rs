@@ -72,8 +72,9 @@ pub use command::user::{
 };
 pub use command::write::{Condition, Write};
 pub use command::{
-    Announce, ClusterLevel, Command, LEVEL_0_4, LEVEL_MAX, LEVEL_MIN, Member, MemberRole, Op,
-    SessionId, WriteId, decode_membership, encode_membership, encode_write, validate_key,
+    Announce, ClusterLevel, Command, LEVEL_0_4, LEVEL_0_5, LEVEL_MAX, LEVEL_MIN, Member,
+    MemberRole, Op, SessionId, WriteId, decode_membership, encode_membership, encode_write,
+    validate_key,
 };
 /// The checksum of frames: CRC-32C.
 pub use crc32c::crc32c as checksum;

@@ -12,9 +12,12 @@ pub const LEVEL_MIN: u16 = 5;
 /// expired keys are deleted only by entries that write no keys, and fewer at a time.
 pub const LEVEL_0_4: u16 = 6;
 
+/// The cluster level of version 0.5.0.
+pub const LEVEL_0_5: u16 = 7;
+
 /// The highest cluster feature level that this program supports. A release gets a new one if it
 /// adds operations or formats that the release before it does not know.
-pub const LEVEL_MAX: u16 = LEVEL_0_4 + cfg!(feature = "next-level") as u16;
+pub const LEVEL_MAX: u16 = LEVEL_0_5 + cfg!(feature = "next-level") as u16;
 
 encoded! {
     /// The feature level of a cluster, which selects the operations, formats and state digest that
