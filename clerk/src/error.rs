@@ -311,10 +311,8 @@ fn rejected(reason: RejectedReason) -> String {
             format!("rejected: the value is, or would become, longer than {VALUE_LEN_MAX} bytes")
         }
         RejectedReason::Version => {
-            format!(
-                "rejected: the node speaks another version of the protocol. {}",
-                wire::hello::MOVING_DATA
-            )
+            "rejected: the node runs another version, which does not know this request or protocol"
+                .into()
         }
         RejectedReason::Level => "rejected: the level of the cluster is too low for this \
                                   operation. `kvcli cluster level` shows whether it is pinned, or \

@@ -39,14 +39,7 @@ pub enum IdentityError {
     Corrupt { offset: u64, damage: &'static str },
     #[error("identity: the file is missing")]
     Missing,
-    #[error(
-        "identity: the directory was written by an earlier build of kvnode, whose format this one \
-         cannot read; nothing was changed. To move the data, run the cluster with the earlier \
-         build, and save it with that build's `kvcli backup FILE`. Then use this build: kvnode \
-         restore --backup FILE --data-dir NEW_DIR --new-cluster NAME=HOST:PORT"
-    )]
-    EarlierBuild,
-    /// The file has the format of a later version.
+    /// The file has a format that this version does not know.
     #[error("identity: format version {version} is unknown to this program")]
     Version { version: u32 },
     /// The content of the directory was being replaced: call `finish_replacement`.

@@ -471,8 +471,7 @@ pub(crate) fn members_that_avoid_leading(overview: &Overview) -> Option<String> 
 
 /// Returns whether a member has said that it runs with `--avoid-leading`.
 pub(crate) fn avoids_leading(row: &Row) -> bool {
-    let details = row.status().and_then(|status| status.setup.details);
-    details.is_some_and(|details| details.avoids_leading)
+    row.status().is_some_and(|status| status.setup.details.avoids_leading)
 }
 
 fn election_timeout_ms(row: &Row) -> Option<u64> {

@@ -342,7 +342,7 @@ fn n2() -> PeerHello {
         max_data_bytes: 0,
         members: Vec::new(),
         origin: None,
-        details: None,
+        details: wire::hello::PeerDetails::default(),
     }
 }
 

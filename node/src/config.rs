@@ -88,7 +88,7 @@ impl NodeConfig {
             max_data_bytes: self.max_data_bytes.unwrap_or(u64::MAX),
             members: Vec::new(), // `Node::hello` adds them
             origin: self.identity.origin,
-            details: None, // `Node::hello` adds them, too
+            details: wire::hello::PeerDetails::default(), // `Node::hello` adds them, too
         }
     }
 }

@@ -320,17 +320,11 @@ impl Node {
     fn send_reply(
         &mut self,
         request: &RequestId,
-        mut reply: Reply,
+        reply: Reply,
         now_us: u64,
         outbox: &mut impl Outbox,
     ) {
         self.requests.shares.charge(request.account(), reply_work(&reply));
-        if let Reply::Busy { reason } = &mut reply
-            && let Some(follower) = request.caller.via
-            && !self.replica.announcements.has_details(follower)
-        {
-            *reason = reason.for_version_0_3();
-        }
         match request.caller.via {
             Some(follower) => outbox.send_auxiliary(
                 follower,

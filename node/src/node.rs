@@ -252,10 +252,10 @@ impl Node {
         PeerHello {
             members: self.members().addresses(),
             origin: self.known_origin(),
-            details: Some(PeerDetails {
+            details: PeerDetails {
                 avoids_leading: self.replica.config.avoids_leading,
                 wall_ms: self.replica.own_wall_ms(),
-            }),
+            },
             ..self.replica.announcements.hello(to)
         }
     }

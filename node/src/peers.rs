@@ -11,7 +11,7 @@ use wire::hello::{Purpose, Refused, RefusedReason};
 use wire::peer::{PeerFrame, Timings};
 
 use crate::checked_entry::{CheckedEntry, check_entries};
-use crate::limits::{TERM_JUMP_MAX, TIMEOUT_US_MAX};
+use crate::limits::TERM_JUMP_MAX;
 use crate::node::Node;
 use crate::replica::announcements::Location;
 
@@ -91,23 +91,13 @@ impl Node {
             && (term, Some(from)) == (self.raft().term(), self.leader())
         {
             self.requests.staleness.heard(commit_index, self.replica.clock.now_us);
-            if is_heartbeat && let (&[time_ms, wall_ms], []) = entries.as_chunks() {
-                self.follow_clocks(from, u64::from_le_bytes(time_ms), u64::from_le_bytes(wall_ms));
+            // The second number is the leader's wall clock. It is still sent, because version 0.4.0
+            // ignores a heartbeat's time without it.
+            if is_heartbeat && let (&[time_ms, _], []) = entries.as_chunks() {
+                self.replica.follow_clock(u64::from_le_bytes(time_ms));
             }
         }
         Ok(())
-    }
-
-    /// Adopts the cluster time (the clock by which leases expire) and notes the wall time from a
-    /// heartbeat of the leader.
-    fn follow_clocks(&mut self, leader: NodeId, time_ms: u64, wall_ms: u64) {
-        let replica = &mut self.replica;
-        replica.follow_clock(time_ms);
-        // Version 0.3.0 tells its wall clock nowhere else.
-        if !replica.announcements.has_details(leader) {
-            let delay_us = replica.peer_timeout_us(leader).min(TIMEOUT_US_MAX);
-            replica.wall_clock.heard(leader, wall_ms, delay_us, replica.clock.now_us);
-        }
     }
 
     /// Passes a message to raft, and stores the bytes of the entries that raft has accepted.
@@ -236,21 +226,17 @@ impl Node {
         }
     }
 
-    /// Returns the measurements that this node sends to `to` in a pong at the time `now_us`.
-    pub fn timings(&self, to: NodeId, now_us: u64) -> Timings {
+    /// Returns the measurements that this node sends in a pong at the time `now_us`.
+    pub fn timings(&self, now_us: u64) -> Timings {
         let replica = &self.replica;
-        let wall_ms =
-            replica.announcements.has_details(to).then(|| replica.wall_clock.own_ms(now_us));
-        replica.timing.own(replica.history.own, wall_ms)
+        replica.timing.own(replica.history.own, replica.wall_clock.own_ms(now_us))
     }
 
     /// Records a peer's pong. `took` is the time that `PeerLinks::ponged` has returned.
     pub fn ponged(&mut self, peer: NodeId, took: Duration, timings: Timings, now_us: u64) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.replica.timing.ponged(peer, took_us, timings, now_us);
-        if let Some(wall_ms) = timings.wall_ms {
-            self.replica.wall_clock.heard(peer, wall_ms, took_us, now_us);
-        }
+        self.replica.wall_clock.heard(peer, timings.wall_ms, took_us, now_us);
     }
 
     /// How long a peer may take to answer, for `PeerLinks::poll`.

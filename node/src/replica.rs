@@ -523,9 +523,7 @@ impl Replica {
         if !self.announcements.is_of_earlier_start(hello) {
             self.announcements.heard.insert(hello.node, hello.clone());
         }
-        if let Some(details) = hello.details {
-            self.wall_clock.greeted(hello.node, details.wall_ms, self.clock.now_us);
-        }
+        self.wall_clock.greeted(hello.node, hello.details.wall_ms, self.clock.now_us);
         // Only an answer shows that the peer accepts this node. One that dials has not checked yet.
         if hello.to.is_none() {
             self.announcements.refused = None;

@@ -384,19 +384,11 @@ impl State {
     }
 
     fn digest_with(&self, history_digest: u64) -> u64 {
-        let digest = self
-            .keyspace
+        self.keyspace
             .digest()
             .wrapping_add(hash::mix(self.sessions.digest()))
             .wrapping_add(self.users.digest())
-            .wrapping_add(history_digest);
-        // All nodes are at the same level after the same entry, so another level may have another
-        // digest.
-        if cfg!(feature = "next-level") && self.level.level == wire::LEVEL_MAX {
-            digest.rotate_left(1)
-        } else {
-            digest
-        }
+            .wrapping_add(history_digest)
     }
 
     /// Returns the record of a key, if it exists.
@@ -523,7 +515,7 @@ mod tests {
 
     /// The leader has authorized alice to revoke the lease before bob's put was applied. The lease
     /// has no owner, or is her own. At level 5 the revocation must still delete bob's key, because
-    /// nodes of version 0.3.0 apply the same entries.
+    /// stored logs of that level are replayed.
     #[test]
     fn from_level_6_a_lease_is_not_revoked_with_a_key_outside_the_users_roles() {
         for (level, owner) in

@@ -124,7 +124,7 @@ impl Node {
                 measured: replica.measured(),
                 origin: self.known_origin(),
                 foreign_peers: self.foreign_peers.at(replica.clock.now_us),
-                details: Some(NodeDetails {
+                details: NodeDetails {
                     read_us: replica.steady_read_us(),
                     clock_ahead_ms: replica.wall_clock.ahead_ms,
                     leader_max_data_bytes: leader_hello.map_or(0, |hello| hello.max_data_bytes),
@@ -133,7 +133,7 @@ impl Node {
                     is_time_disputed: replica.wall_clock.is_disputed,
                     avoids_leading: config.avoids_leading,
                     slows_writers_for: replica.snapshots.slows_writers_for(),
-                }),
+                },
             },
         }
     }

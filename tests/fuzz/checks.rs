@@ -14,7 +14,7 @@ pub(crate) fn decoders(body: &[u8]) {
         let mut again = Vec::new();
         if let Some(open_ended) = encode_again(Frame { kind, body }, &mut again) {
             let again = &again[FRAME_HEADER_LEN..];
-            assert!(body.starts_with(again) && (open_ended || again == body), "{kind:?}");
+            assert!(again == body || open_ended && have_same_start(body, again), "{kind:?}");
         }
     }
     if let Ok(command) = Command::decode(body) {
@@ -30,8 +30,14 @@ pub(crate) fn decoders(body: &[u8]) {
     if let Ok(status) = NodeStatus::decode(body) {
         let mut again = Vec::new();
         status.encode(&mut again);
-        assert!(body.starts_with(&again), "status");
+        assert!(have_same_start(body, &again), "status");
     }
+}
+
+/// Returns whether one message is the start of the other. A decoder ignores the last fields of a
+/// later version, and fills in those that an earlier one lacks.
+fn have_same_start(body: &[u8], again: &[u8]) -> bool {
+    body.starts_with(again) || again.starts_with(body)
 }
 
 /// Decodes `frame`, encodes it again into `out`, and returns whether its decoder ignores trailing

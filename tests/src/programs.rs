@@ -46,21 +46,6 @@ pub fn example(name: &str) -> PathBuf {
     build(&["--example", name]).join("examples").join(name)
 }
 
-/// Builds a `kvnode` that imitates the next release by supporting one more feature level, and
-/// returns its path. That recompiles most crates, so only tests of `cargo xtask test --full` may
-/// use it.
-///
-/// # Panics
-///
-/// Panics if the build fails.
-pub fn kvnode_next() -> PathBuf {
-    // It runs for seconds, so optimising it would not pay.
-    let [kvnode, node, wire] = ["kvnode", "kvraft-node", "kvraft-wire"]
-        .map(|name| format!("--config=profile.full.package.{name}.opt-level=0"));
-    build(&["--example=kvnode-next", "--features=kvnode/next-level", &kvnode, &node, &wire])
-        .join("examples/kvnode-next")
-}
-
 /// Returns the directory with all programs under test.
 ///
 /// # Panics

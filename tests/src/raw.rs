@@ -192,7 +192,7 @@ pub fn forged_greeting(member: &Node, identity: &Identity, to: NodeId) -> Vec<u8
         max_data_bytes: 0,
         members: Vec::new(),
         origin: identity.origin,
-        details: None,
+        details: wire::hello::PeerDetails::default(),
     };
     let mut hello = Vec::new();
     wire::encode_hello(

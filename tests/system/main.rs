@@ -20,7 +20,6 @@ mod debian_package; // nodes as services of systemd
 mod disks; // a write is acknowledged only after it is on a majority of disks
 mod diverged; // a node with a different state stops
 mod doctor; // `kvcli doctor`
-mod earlier_build; // its directories are refused, its backups and dumps are read
 mod endpoints; // a client finds the cluster through any node
 mod exit_codes; // every exit code
 mod first_start; // one start command, whatever has happened

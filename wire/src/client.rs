@@ -20,7 +20,7 @@ use crate::command::owned_op::OwnedOp;
 use crate::command::user::{Holder, User, UserError};
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame};
-use crate::hello::{MemberAddress, write_later_fields};
+use crate::hello::MemberAddress;
 use crate::limits::COMMAND_LEN_MAX;
 use crate::{EventsPage, KeyRecord, LeaseKeys, RangePage};
 
@@ -491,7 +491,6 @@ pub fn encode_reply(request_id: u64, reply: &Reply, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Reply, |out| {
         u64::write(&request_id, out);
         Reply::write(reply, out);
-        write_later_fields(out);
     });
 }
 

@@ -117,6 +117,12 @@ pub enum DecodeError {
         /// The protocol version that the other side has sent.
         found: u16,
     },
+    /// The greeting is that of a node of version 0.3.0.
+    #[error(
+        "a node of version 0.3.0 cannot work with one of this version: upgrade to 0.4.0 first, on \
+         all members"
+    )]
+    OldPeer,
 }
 
 /// Reads fields one after the other, without copying.
@@ -547,27 +553,6 @@ impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
         if *value != T::default() {
             F::write(value, out);
         }
-    }
-}
-
-/// The encoding of the last field of a message, which a later version has added. It is `None` if
-/// the message ends before it, so a reader can tell that the writer is older.
-pub(crate) struct Added<T>(std::marker::PhantomData<T>);
-
-impl<'a, T: Field<'a>> Field<'a, Option<T>> for Added<T> {
-    fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<Option<T>, DecodeError> {
-        if reader.is_empty() { Ok(None) } else { T::read(reader, what).map(Some) }
-    }
-
-    fn write(value: &Option<T>, out: &mut Vec<u8>) {
-        if let Some(value) = value {
-            T::write(value, out);
-        }
-    }
-
-    #[cfg(test)]
-    fn type_name() -> String {
-        T::type_name()
     }
 }
 

@@ -16,8 +16,7 @@
 ///
 /// This is ordinary Rust with two additions. `= 2` is the code of a variant, its first byte.
 /// `as Address` names the `Field` that encodes a `String` here; by default that is the type itself.
-/// Fields are written in the order of their declaration. `= 2 when "feature"` defines a variant
-/// only with that feature.
+/// Fields are written in the order of their declaration.
 ///
 /// With `extern` instead of `pub` the type is defined elsewhere, and its fields are only repeated
 /// here.
@@ -36,12 +35,12 @@ macro_rules! encoded {
         $($(#[$variant_doc:meta])* $variant:ident
             $(($inner:ty))? $(
                 { $($(#[$doc:meta])* $field:ident: $type:ty $(as $as:ty)?),+ $(,)? }
-            )? = $code:literal $(when $feature:literal)?,)*
+            )? = $code:literal,)*
     } $($more:tt)*) => {
         $(#[$meta])*
         pub enum $name $(<$life>)? {
             $(
-                $(#[$variant_doc])* $(#[cfg(feature = $feature)])? $variant $(($inner))? $(
+                $(#[$variant_doc])* $variant $(($inner))? $(
                     { $($(#[$doc])* $field: $type),+ }
                 )?,
             )*
@@ -50,7 +49,7 @@ macro_rules! encoded {
             extern enum $name $(<$life>)? {
                 $(
                     $variant $(($inner))? $({ $($field: $type $(as $as)?),+ })? =
-                        $code $(when $feature)?,
+                        $code,
                 )*
             } $($more)*
         }
@@ -109,7 +108,7 @@ macro_rules! encoded {
         $(
             $variant:ident $(($inner:ty))? $(
                 { $($field:ident: $type:ty $(as $as:ty)?),+ $(,)? }
-            )? = $code:literal $(when $feature:literal)?,
+            )? = $code:literal,
         )*
     } $($more:tt)*) => {
         const _: () = {
@@ -130,9 +129,7 @@ macro_rules! encoded {
 
                 fn write(value: &Self, out: &mut Vec<u8>) {
                     match value {
-                        $($(
-                            #[cfg(feature = $feature)]
-                        )? $name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
+                        $($name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
                             out.push($code);
                             $(<$inner as Field<'a>>::write(inner, out);)?
                             $(
@@ -148,9 +145,7 @@ macro_rules! encoded {
 
                 fn longest_bytes(value: &Self) -> usize {
                     match value {
-                        $($(
-                            #[cfg(feature = $feature)]
-                        )? $name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
+                        $($name::$variant $((last!($inner, inner)))? $({ $($field),+ })? => {
                             0 $(.max(<$inner as Field<'a>>::longest_bytes(inner)))?
                                 $(
                                     $(
@@ -168,7 +163,7 @@ macro_rules! encoded {
                 #[cfg(test)]
                 fn rows() -> Vec<Vec<String>> {
                     let mut rows = Vec::new();
-                    $($(#[cfg(feature = $feature)])? {
+                    $({
                         let fields = [
                             $(("", <$inner as Field<'a>>::type_name()))?
                             $(
@@ -197,7 +192,7 @@ macro_rules! encoded {
                 ) -> Result<Option<Self>, DecodeError> {
                     let _ = &reader; // not needed if no variant has fields
                     Ok(Some(match code {
-                        $($(#[cfg(feature = $feature)])? $code => $name::$variant
+                        $($code => $name::$variant
                             $((<$inner as Field<'a>>::read(reader, stringify!($variant))?))?
                             $(
                                 {

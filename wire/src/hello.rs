@@ -4,7 +4,7 @@
 use raft::{ClusterId, DiskId, EntryId, Incarnation, Index, Message, NodeId, Start, Term};
 
 use crate::codec::{
-    Added, Address, DecodeError, Explanation, Field, Name, Reader, Reason, Version, decode_start,
+    Address, DecodeError, Explanation, Field, Name, Reader, Reason, Version, decode_start,
 };
 use crate::command::member::Member;
 use crate::command::user::AccessToken;
@@ -14,10 +14,6 @@ use crate::frame::{Frame, encode_frame};
 /// Version of the protocol, for clients and between nodes. A node speaks only this one. Lower
 /// numbers belong to builds from before the first release.
 pub const PROTOCOL_VERSION: u16 = 5;
-
-/// The advice that is shown when the other side of a connection is a build from before 0.3.0.
-pub const MOVING_DATA: &str = "To move the data of a build before 0.3.0, run its `kvcli backup`, \
-                               and then `kvnode restore` of the new version";
 
 const MAGIC: &[u8; 6] = b"kvraft";
 
@@ -118,13 +114,13 @@ encoded! {
         /// an earlier one with the same id. `None`: the node is an initial member, and has not yet
         /// seen the cluster start serving.
         pub origin: Option<u64>,
-        /// The fields that version 0.4.0 has added. `None` means that the node runs 0.3.0, and must
-        /// not be sent newer fields.
-        pub details: Option<PeerDetails> as Added<PeerDetails>,
+        /// The node's clock and its wish to lead. A field that is added after this one is encoded
+        /// as `Later`, because the previous release does not send it.
+        pub details: PeerDetails as RequiredDetails,
     }
 
-    /// The part of a `PeerHello` that version 0.4.0 has added.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    /// The last part of a `PeerHello`.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct PeerDetails {
         /// Whether the node runs with `--avoid-leading`.
         pub avoids_leading: bool,
@@ -277,6 +273,25 @@ encoded! {
     }
 }
 
+/// The encoding of a greeting's `PeerDetails`. Their absence identifies a node of version 0.3.0,
+/// which has the same protocol version.
+struct RequiredDetails;
+
+impl Field<'_, PeerDetails> for RequiredDetails {
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<PeerDetails, DecodeError> {
+        if reader.is_empty() { Err(DecodeError::OldPeer) } else { PeerDetails::read(reader, what) }
+    }
+
+    fn write(details: &PeerDetails, out: &mut Vec<u8>) {
+        PeerDetails::write(details, out);
+    }
+
+    #[cfg(test)]
+    fn type_name() -> String {
+        PeerDetails::type_name()
+    }
+}
+
 impl Refuser {
     /// Decodes the refusing node from the body of a `Refused` frame. Returns `None` if the frame
     /// does not name one.
@@ -298,17 +313,17 @@ impl Refused {
 
     /// Returns the refusal of a first frame that is not a valid `Hello`.
     pub fn unreadable(error: &DecodeError) -> Refused {
-        const INSTALL: &str = "install the same version everywhere";
-        let (reason, advice) = match error {
-            // Clients of earlier builds hide the message that comes with `WrongVersion`.
-            DecodeError::ProtocolVersion { found: ..PROTOCOL_VERSION } => {
-                (RefusedReason::NotHello, format!("{INSTALL}. {MOVING_DATA}"))
+        let reason = match error {
+            DecodeError::OldPeer => {
+                return Refused { reason: RefusedReason::WrongVersion, message: error.to_string() };
             }
-            DecodeError::ProtocolVersion { .. } => (RefusedReason::WrongVersion, INSTALL.into()),
-            _ => (RefusedReason::NotHello, INSTALL.into()),
+            DecodeError::ProtocolVersion { .. } => RefusedReason::WrongVersion,
+            _ => RefusedReason::NotHello,
         };
-        let message =
-            format!("{error}; this node speaks protocol version {PROTOCOL_VERSION}: {advice}");
+        let message = format!(
+            "{error}; this node speaks protocol version {PROTOCOL_VERSION}: install the same \
+             version everywhere"
+        );
         Refused { reason, message }
     }
 }
@@ -322,16 +337,7 @@ pub fn encode_hello(hello: &Hello, out: &mut Vec<u8>) {
         out.extend_from_slice(MAGIC);
         u16::write(&PROTOCOL_VERSION, out);
         Hello::write(hello, out);
-        write_later_fields(out);
     });
-}
-
-/// Appends dummy fields in a `next-level` build, to test that readers ignore them. Later versions
-/// may add fields at the end of greetings and replies, and earlier ones ignore them.
-pub(crate) fn write_later_fields(out: &mut Vec<u8>) {
-    if cfg!(feature = "next-level") {
-        out.extend_from_slice(b"next");
-    }
 }
 
 /// Decodes the first frame of the side that dialled.
@@ -355,10 +361,7 @@ pub fn decode_hello(frame: Frame<'_>) -> Result<Hello, DecodeError> {
 /// # Panics
 /// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_welcome(welcome: &Welcome, out: &mut Vec<u8>) {
-    encode_frame(out, Kind::Welcome, |out| {
-        Welcome::write(welcome, out);
-        write_later_fields(out);
-    });
+    encode_frame(out, Kind::Welcome, |out| Welcome::write(welcome, out));
 }
 
 /// Appends a `PeerWelcome` frame to `out`.
@@ -366,10 +369,7 @@ pub fn encode_welcome(welcome: &Welcome, out: &mut Vec<u8>) {
 /// # Panics
 /// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_peer_welcome(peer: &PeerHello, out: &mut Vec<u8>) {
-    encode_frame(out, Kind::PeerWelcome, |out| {
-        PeerHello::write(peer, out);
-        write_later_fields(out);
-    });
+    encode_frame(out, Kind::PeerWelcome, |out| PeerHello::write(peer, out));
 }
 
 /// Appends an `Invitation` frame to `out`.
@@ -377,10 +377,7 @@ pub fn encode_peer_welcome(peer: &PeerHello, out: &mut Vec<u8>) {
 /// # Panics
 /// If a text or a list exceeds its [limit](crate::limits).
 pub fn encode_invitation(invitation: &Invitation, out: &mut Vec<u8>) {
-    encode_frame(out, Kind::Invitation, |out| {
-        Invitation::write(invitation, out);
-        write_later_fields(out);
-    });
+    encode_frame(out, Kind::Invitation, |out| Invitation::write(invitation, out));
 }
 
 /// Decodes the answer to a new member's `Hello`.
@@ -460,7 +457,7 @@ mod tests {
             max_data_bytes: 7,
             members: Vec::new(),
             origin: Some(8),
-            details: Some(PeerDetails { avoids_leading: true, wall_ms: 9 }),
+            details: PeerDetails { avoids_leading: true, wall_ms: 9 },
         }
     }
 
@@ -528,10 +525,23 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_greeting_of_version_0_3_is_decoded_without_the_fields_added_later() {
+    fn a_peer_of_version_0_3_is_refused_with_the_advice_to_upgrade_to_0_4_first() {
         let fields = hex(PEER_FIELDS);
         let frame = Frame { kind: Kind::PeerWelcome, body: &fields[..fields.len() - 9] };
-        assert_eq!(decode_peer_welcome(frame), Ok(Ok(PeerHello { details: None, ..peer() })));
+        let refused = Refused::unreadable(&decode_peer_welcome(frame).unwrap_err());
+        assert_eq!(refused.reason, RefusedReason::WrongVersion);
+        assert!(refused.message.contains("upgrade to 0.4.0 first"), "{}", refused.message);
+    }
+
+    #[test]
+    fn fields_of_a_later_version_at_the_end_of_a_greeting_are_ignored() {
+        let longer = |body: Vec<u8>| [&body[..], b"later"].concat();
+        let hello =
+            Hello::Peer { cluster_id: ClusterId(1), purpose: Purpose::Control, peer: peer() };
+        assert_eq!(read_hello(&longer(body(encode_hello, &hello))), Ok(hello));
+        let answer = longer(body(encode_peer_welcome, &peer()));
+        let frame = Frame { kind: Kind::PeerWelcome, body: &answer };
+        assert_eq!(decode_peer_welcome(frame), Ok(Ok(peer())));
     }
 
     #[test]
@@ -678,16 +688,5 @@ mod tests {
         assert_eq!(decode_peer_welcome(frame), Ok(Err(refused)));
         let error = DecodeError::WrongKind { expected: Kind::Hello, found: Kind::Refused };
         assert_eq!(decode_hello(frame), Err(error));
-    }
-
-    #[test]
-    fn a_client_or_peer_of_an_earlier_build_is_told_how_to_move_its_data() {
-        for hello in ["0300 01 00 00", "0300 02", "0400 02"] {
-            let refused = Refused::unreadable(
-                &read_hello(&hex(&format!("6b7672616674 {hello}"))).unwrap_err(),
-            );
-            assert_eq!(refused.reason, RefusedReason::NotHello);
-            assert!(refused.message.contains("`kvnode restore`"), "{}", refused.message);
-        }
     }
 }

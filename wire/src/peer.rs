@@ -7,7 +7,7 @@ use raft::{
 };
 
 use crate::client::{Reply, Request};
-use crate::codec::{Added, Address, DecodeError, Field, Reader, Rest, Variants};
+use crate::codec::{Address, DecodeError, Field, Reader, Rest, Variants};
 use crate::command::user::Credentials;
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame, encode_kind_and_body};
@@ -121,9 +121,8 @@ encoded! {
         /// The history size that the node's memory and disk allow. `None`: it has not measured that
         /// yet.
         pub history_budget: Option<crate::HistoryBudget>,
-        /// The node's wall clock, in milliseconds since 1970. Version 0.3.0 neither sends nor
-        /// accepts it.
-        pub wall_ms: Option<u64> as Added<u64>,
+        /// The node's wall clock, in milliseconds since 1970.
+        pub wall_ms: u64,
     }
 
     extern enum Message {
@@ -731,14 +730,14 @@ mod tests {
             next_sync_ms: 2,
             commit_ms: 3,
             history_budget: None,
-            wall_ms: None,
+            wall_ms: 4,
         };
         encode_pong(timings, &mut pong);
         encode_progress(&mut progress);
         assert_eq!(progress, hex("00000000 821f55ed 0d"));
         assert_eq!(decode_peer(Frame { kind: Kind::Progress, body: &[] }), Ok(PeerFrame::Progress));
         assert_eq!(ping, hex("00000000 9e0ba4d8 08"));
-        assert_eq!(pong[8..], hex("09 0100 0200 0300 00"));
+        assert_eq!(pong[8..], hex("09 0100 0200 0300 00 0400000000000000"));
         assert_eq!(decode_peer(Frame { kind: Kind::Ping, body: &[] }), Ok(PeerFrame::Ping));
         assert_eq!(
             decode_peer(Frame { kind: Kind::Pong, body: &pong[9..] }),

@@ -16,7 +16,7 @@
 //! |    9 | a `SavedHorizon`                    | by name            |
 //! |   10 | an optional lease, a `Generation`, a `SavedKey` | as those of type 3 |
 //! |   11 | a `SavedHistory`                    | one                |
-//! |   12 | a position and more, in backups from before 0.3.0 | any  |
+//! |   12 | retired: never use it again         |                    |
 //! |   13 | a `SavedChange`                     | by branch and offset; then the recent ones |
 //! |   14 | a `SavedRetention`                       | one, unless the budget is 0 |
 //! |   15 | a `SavedBranch`                     | by prefix          |
@@ -61,7 +61,6 @@ mod record_type {
     pub(super) const HORIZON: u8 = 9;
     pub(super) const REWRITTEN_KEY: u8 = 10;
     pub(super) const HISTORY: u8 = 11;
-    pub(super) const FORMER_PART: u8 = 12;
     pub(super) const CHANGE: u8 = 13;
     pub(super) const RETENTION: u8 = 14;
     pub(super) const BRANCH: u8 = 15;
@@ -322,9 +321,6 @@ pub enum Record<'a> {
     Key(Option<LeaseId>, SavedKey<'a>),
     /// The settings and counters of the key history.
     History(SavedHistory),
-    /// An obsolete record, with the log position at which a section of the key history began. Only
-    /// backups from before 0.3.0 have this record, and their history is empty.
-    FormerPart(Index),
     /// The range of changes that the history retains.
     Kept(SavedRetention),
     /// A node of the tree in which the key history groups its older changes by key prefix.
@@ -499,18 +495,17 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             Record::Key(lease, SavedKey { generation, ..SavedKey::read(&mut reader, "key")? })
         }
         record_type::HISTORY => Record::History(decode(body)?),
-        record_type::FORMER_PART => Record::FormerPart(decode_start(body)?),
         record_type::CHANGE => Record::Change(decode(body)?),
         record_type::RETENTION => Record::Kept(decode(body)?),
         record_type::BRANCH => Record::Branch(decode(body)?),
-        // Only `LEASED_KEY` is left, because `type_and_body` has refused unknown types.
-        _ => {
+        record_type::LEASED_KEY => {
             let mut reader = Reader::new(body);
             Record::Key(
                 Some(LeaseId::read(&mut reader, "lease")?),
                 SavedKey::read(&mut reader, "key")?,
             )
         }
+        _ => return Err(unknown_type(code)),
     };
     Ok(Some((record, RECORD_HEADER_LEN + body.len())))
 }
@@ -568,7 +563,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let code = header.u8("record type")?;
     let len = u32::read(&mut header, "record length")? as usize;
     if !(record_type::HEAD..=record_type::BRANCH).contains(&code) {
-        return Err(DecodeError::Unknown { what: "record type", offset: 0, found: code.into() });
+        return Err(unknown_type(code));
     }
     if len > RECORD_LEN_MAX {
         return Err(DecodeError::TooLong {
@@ -579,6 +574,10 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
         });
     }
     Ok(header.rest().get(..len).map(|body| (code, body)))
+}
+
+fn unknown_type(code: u8) -> DecodeError {
+    DecodeError::Unknown { what: "record type", offset: 0, found: code.into() }
 }
 
 /// The encoding of a snapshot's list of members, each with its `Announce`. It leaves out what that
@@ -909,7 +908,6 @@ mod tests {
                     Record::Session(user, session) => session.encode(&user, &mut again),
                     Record::Horizon(horizon) => horizon.encode(&mut again),
                     Record::History(history) => history.encode(&mut again),
-                    Record::FormerPart(_) => unreachable!("it is not drawn"),
                     Record::Kept(kept) => kept.encode(&mut again),
                     Record::Branch(branch) => branch.encode(&mut again),
                     Record::Change(change) => change.encode(&mut again),

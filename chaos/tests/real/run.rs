@@ -238,30 +238,6 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
 }
 
 #[test]
-#[ignore = "full tier"]
-fn clients_notice_nothing_while_nodes_change_between_two_versions() {
-    if lacks("clients_notice_nothing_while_nodes_change_between_two_versions") {
-        return;
-    }
-    let dir = unique::directory();
-    let next = format!("--other-kvnode={}", programs::kvnode_next().display());
-    let flags = [
-        "--nodes=3",
-        "--time=12s",
-        "--clients=6",
-        "--rate=300",
-        "--faults=restart,kill",
-        "--seed=4",
-        &next,
-    ];
-    expect_pass(dir.path(), &flags);
-    let log =
-        |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
-    let logs = ["n1.log", "n2.log", "n3.log"].map(log).concat();
-    assert!(logs.contains(&format!("which supports level {}", wire::LEVEL_MAX + 1)), "{logs}");
-}
-
-#[test]
 fn a_run_without_faults_and_contention_is_inconclusive() {
     if lacks("a_run_without_faults_and_contention_is_inconclusive") {
         return;

@@ -194,10 +194,7 @@ impl Identity {
             return Err(corrupt(covered.len(), "bad checksum"));
         }
         let version = fields.read_u32::<LE>().map_err(|_| corrupt(MAGIC.len(), "the file ends"))?;
-        if version < FORMAT_VERSION {
-            return Err(IdentityError::EarlierBuild);
-        }
-        if FORMAT_VERSION < version {
+        if version != FORMAT_VERSION {
             return Err(IdentityError::Version { version });
         }
         match Identity::read(&mut fields) {

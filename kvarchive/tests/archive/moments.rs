@@ -1,9 +1,8 @@
 //! Tests finding a past time or position in an archive, and extracting a backup of it.
 
-use serde_json::Value;
 use tests::machine::blocks_under;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, host, programs, wait_until};
+use tests::{Cluster, host, wait_until};
 
 use crate::archive::{Archive, Archiver, PAGE, now_ms, parse_time, shown, time_ms};
 use crate::facts::{Backup, text};
@@ -134,32 +133,4 @@ fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_log_restores_by_posit
     archive.expect_refusal(&format!("--at {}", shown(written_ms)), 1, &["clocks", "a position"]);
     writer.expect_first(1, &archive.extract(&format!("--at {position}")).unwrap());
     writer.expect_all(&archive.extract("").unwrap());
-}
-
-#[test]
-#[ignore = "full tier"]
-fn extract_and_verify_refuse_the_log_after_the_cluster_rises_to_a_level_unknown_to_kvarchive() {
-    let mut cluster = Cluster::start(1);
-    let mut writer = Writer::new(&cluster);
-    let archive = Archive::unencrypted();
-    let _archiver = archive.start(&cluster, "");
-    archive.wait_until_current();
-    let before = writer.write();
-    // An extract replays to the end of this write's object, which must not have the new level.
-    archive.wait_for_position(before);
-
-    assert!(cluster.terminate(0).success());
-    cluster.nodes[0].kvnode = programs::kvnode_next();
-    cluster.start_node(0);
-    cluster.wait_healthy();
-    wait_until("the level rises", WAIT_MAX, || {
-        let ran = cluster.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
-        serde_json::from_slice::<Value>(&ran.stdout).unwrap()["level"] == wire::LEVEL_MAX + 1
-    });
-    // The archiver goes on, because it does not need to understand the entries.
-    archive.wait_for_position(writer.write());
-    let level = format!("level {}", wire::LEVEL_MAX + 1);
-    archive.expect_refusal("", 1, &[&level]);
-    archive.read("verify", "").expect_code(1).expect_output(&[&level]);
-    writer.expect_first(1, &archive.extract(&format!("--at {before}")).unwrap());
 }

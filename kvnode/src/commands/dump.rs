@@ -12,7 +12,6 @@ use wire::{
     NewLease, Op, Operand, Role, Step, Txn, UserOp, decode_membership,
 };
 
-use crate::commands::init::refuse_earlier_build;
 use crate::config::flags::DumpArgs;
 use crate::exit::{Exit, Failure, OrExit};
 
@@ -20,7 +19,6 @@ use crate::exit::{Exit, Failure, OrExit};
 const KEY_SHOWN_MAX: usize = 120;
 
 pub(crate) fn dump(args: &DumpArgs) -> Result<(), Failure> {
-    refuse_earlier_build(&args.data_dir)?;
     let dir = args.data_dir.display();
     let mut disk = RealDisk::open_read_only(&args.data_dir)
         .or_exit(Exit::Config, || format!("cannot open {dir}"))?;
@@ -230,7 +228,6 @@ impl<W: Write> Printer<W> {
                 "  history, last change {}, compacted {}",
                 history.revision, history.compacted
             )),
-            snapshot::Record::FormerPart(_) => {}
             snapshot::Record::Kept(kept) => self.line(format!("    after {}", kept.start.position)),
             snapshot::Record::Branch(branch) => {
                 let kind = if branch.is_key { "key" } else { "prefix" };

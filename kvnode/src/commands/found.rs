@@ -17,7 +17,7 @@ use data::RealDisk;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::geteuid;
 
-use crate::commands::init::{description, refuse_earlier_build};
+use crate::commands::init::description;
 use crate::exit::{Exit, Failure, OrExit, say};
 
 /// How long `kvnode found` waits for a node that is still starting to open its socket.
@@ -28,7 +28,6 @@ const FOUNDED: &str = "founded";
 
 pub(crate) fn found(dir: Option<PathBuf>) -> Result<(), Failure> {
     let dir = &dir.map_or_else(dir_of_only_service, Ok)?;
-    refuse_earlier_build(dir)?;
     let mut answer = String::new();
     // A connection that breaks is a missing answer.
     let _ = connect(dir)?.read_to_string(&mut answer);

@@ -158,7 +158,7 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
     data::read_identity(disk).map_err(|error| {
         let exit = match &error {
             IdentityError::Corrupt { .. } | IdentityError::Missing => Exit::Corrupt,
-            IdentityError::EarlierBuild | IdentityError::Version { .. } => Exit::Config,
+            IdentityError::Version { .. } => Exit::Config,
             IdentityError::Unfinished | IdentityError::Io(_) => Exit::Io,
         };
         let fix = ", and there is no intact identity.copy. If a majority runs without this node, \
@@ -169,19 +169,8 @@ pub(crate) fn read_identity(dir: &Path, disk: &mut impl Disk) -> Result<Option<I
     })
 }
 
-/// Fails if an earlier build has written the directory. Other errors are left to the caller.
-pub(crate) fn refuse_earlier_build(dir: &Path) -> Result<(), Failure> {
-    match RealDisk::open_read_only(dir).map(|mut disk| data::read_identity(&mut disk)) {
-        Ok(Err(error @ IdentityError::EarlierBuild)) => {
-            Err(Exit::Config.with_message(format!("{}/{error}", dir.display())))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Locks the directory for this process.
 pub(crate) fn lock(dir: &Path) -> Result<LockGuard, Failure> {
-    refuse_earlier_build(dir)?; // locking writes to the directory
     data::lock(dir).map_err(|error| match error {
         // The kernel reports a process of another PID namespace as 0.
         LockError::Held { pid: 0 } => Exit::InUse.with_message(format!(

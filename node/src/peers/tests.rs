@@ -429,28 +429,9 @@ fn a_slow_leader_transfers_leadership_only_after_eight_event_loop_turns() {
 }
 
 #[test]
-fn a_follower_of_version_0_3_is_sent_no_newer_pong_fields_or_busy_reasons() {
-    use wire::BusyReason::{Applying, Uncommitted};
-    for (is_new, reason) in [(true, Applying), (false, Uncommitted)] {
-        let mut member = Member::elected();
-        member.node.state.users.apply("", &wire::UserOp::Add { name: "ann" });
-        let hello = member.node.replica.announcements.heard.get_mut(&NodeId(2)).expect("greeted");
-        hello.details = hello.details.filter(|_| is_new);
-        assert_eq!(member.node.timings(NodeId(2), 0).wall_ms.is_some(), is_new);
-
-        let request = wire::Request::PinLevel { level: None };
-        member.node.forwarded(NodeId(2), 7, wire::Credentials::default(), request);
-        let mut expected = Vec::new();
-        let reply = Reply::Busy { reason };
-        wire::encode_peer(&PeerFrame::ForwardReply { id: 7, reply }, &mut expected);
-        assert!(member.drive().contains(&expected));
-    }
-}
-
-#[test]
 fn the_wall_clock_in_a_long_delayed_pong_is_ignored() {
     let Member { mut node, now_us, .. } = Member::leader();
-    let timings = Timings { wall_ms: Some(3_600_000), ..Timings::default() };
+    let timings = Timings { wall_ms: 3_600_000, ..Timings::default() };
     for peer in [2, 3] {
         node.ponged(NodeId(peer), Duration::from_secs(60), timings, now_us);
     }
@@ -464,28 +445,11 @@ fn an_absurd_wall_clock_of_one_peer_does_not_affect_the_leaders_wall_time() {
     for absurd_ms in [0, u64::MAX / 2, u64::MAX] {
         let Member { mut node, now_us, .. } = Member::leader();
         for (peer, wall_ms) in [(2, absurd_ms), (3, WALL_MS)] {
-            let timings = Timings { wall_ms: Some(wall_ms), ..Timings::default() };
+            let timings = Timings { wall_ms, ..Timings::default() };
             node.ponged(NodeId(peer), Duration::from_micros(TIMEOUT_US_MAX), timings, now_us);
         }
         node.replica.read_wall_clock(1000 * WALL_MS, now_us, &node.state);
         assert_eq!(node.replica.wall_ms(), WALL_MS);
         assert_eq!(node.replica.wall_clock.ahead_ms, 0);
-    }
-}
-
-#[test]
-fn a_follower_distrusts_timestamps_while_a_leader_of_version_0_3_has_a_wrong_clock() {
-    let mut member = Member::new();
-    member.node.replica.announcements.heard.get_mut(&NodeId(2)).expect("greeted").details = None;
-    let timings = Timings { wall_ms: Some(60_000), ..Timings::default() };
-    member.node.ponged(NodeId(3), Duration::ZERO, timings, 0);
-    for (leader_ms, is_disputed) in [(60_000, false), (0, true)] {
-        let node = &mut member.node;
-        let heartbeat =
-            Message::Heartbeat { term: Term(5), leader_commit: Index(0), read_tag: None };
-        let times = [0, leader_ms].map(u64::to_le_bytes);
-        node.peer_message(NodeId(2), heartbeat, times.as_flattened()).expect("a good heartbeat");
-        node.replica.read_wall_clock(60_000_000, 0, &node.state);
-        assert_eq!(node.replica.wall_clock.is_disputed, is_disputed);
     }
 }

@@ -234,11 +234,6 @@ impl Announcements {
         self.heard.contains_key(&node)
     }
 
-    /// Whether this peer has greeted as a program of version 0.4.0 or later.
-    pub(crate) fn has_details(&self, node: NodeId) -> bool {
-        self.heard.get(&node).is_some_and(|hello| hello.details.is_some())
-    }
-
     /// The disk id of a member according to the log.
     pub(crate) fn disk_id(&self, members: &Members, node: NodeId) -> Option<DiskId> {
         let in_log = || {
@@ -546,7 +541,7 @@ mod tests {
             max_data_bytes: 0,
             members: Vec::new(),
             origin: None,
-            details: None,
+            details: wire::hello::PeerDetails::default(),
         }
     }
 

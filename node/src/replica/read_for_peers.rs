@@ -85,15 +85,11 @@ impl Replica {
     }
 
     /// Returns whether snapshot transfers may run without a rate limit. They may if no client is
-    /// using the cluster, or if nothing can be committed before a transfer ends, but never while a
-    /// receiver runs version 0.3.0.
+    /// using the cluster, or if nothing can be committed before a transfer ends.
     pub(super) fn may_fill_links(&self) -> bool {
         let is_idle = self.peer_reads.link_idle_from_us <= self.clock.now_us
             && self.raft.commit_index() == self.raft.log().last_index();
-        // Version 0.3.0 does not slow a transfer down to the speed of its disk.
-        let can_keep_up = |peer| self.announcements.has_details(peer);
-        (is_idle || self.raft.commits_await_catch_up())
-            && self.snapshots.receivers().all(can_keep_up)
+        is_idle || self.raft.commits_await_catch_up()
     }
 
     /// Returns the time at which the next disk read for a lagging follower is due, if any follower

@@ -86,11 +86,6 @@ impl Snapshots {
         self.sender.tick(is_link_idle);
     }
 
-    /// Returns the peers that are offered a snapshot.
-    pub(super) fn receivers(&self) -> impl Iterator<Item = NodeId> {
-        self.catch_ups.keys().copied().filter(|peer| self.snapshot_for(*peer).is_some())
-    }
-
     /// Returns the peers that wait for a snapshot chunk which may be read from disk now.
     pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
         self.sender.waiting_peers()

@@ -194,7 +194,6 @@ impl Replica {
         if member == self.id() {
             return self.config.avoids_leading;
         }
-        let details = self.announcements.heard.get(&member).and_then(|hello| hello.details);
-        details.is_some_and(|details| details.avoids_leading)
+        self.announcements.heard.get(&member).is_some_and(|hello| hello.details.avoids_leading)
     }
 }

@@ -141,11 +141,7 @@ impl Timing {
 
     /// Returns the measurements that this node sends to peers in its pongs, such as the durations
     /// of its syncs and commits.
-    pub(crate) fn own(
-        &self,
-        history_budget: Option<HistoryBudget>,
-        wall_ms: Option<u64>,
-    ) -> Timings {
+    pub(crate) fn own(&self, history_budget: Option<HistoryBudget>, wall_ms: u64) -> Timings {
         let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
         Timings {
             recent_sync_ms: millis(self.stall_us()),

@@ -86,9 +86,10 @@ impl Replica {
         let own = Reading { wall_ms: wall_us / 1000, received_us: now_us, delay_ms: 0 };
         self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
         self.wall_clock.readings.insert(self.id(), own);
-        // Version 0.3.0 tells its clock only while it leads, so a doubt about it might never end.
+        // A peer that is no longer accepted sends no new reading, so its last one must not raise
+        // doubt for ever.
         self.wall_clock.readings.retain(|peer, reading| {
-            reading.is_recent(now_us) || self.announcements.has_details(*peer)
+            reading.is_recent(now_us) || self.announcements.is_accepted(*peer)
         });
 
         let agreed_ms = self.agreed_ms(own, now_us);
@@ -96,8 +97,7 @@ impl Replica {
         let farthest_ms = || self.voters_ms(now_us).max_by_key(|ms| ms.abs_diff(own.wall_ms));
         let others_ms = agreed_ms.or_else(farthest_ms).unwrap_or(own.wall_ms);
         self.wall_clock.correction_ms = chosen_ms.wrapping_sub(own.wall_ms);
-        self.wall_clock.is_disputed =
-            agreed_ms.is_none() || self.has_wrong_old_leader(chosen_ms, now_us);
+        self.wall_clock.is_disputed = agreed_ms.is_none();
         self.wall_clock.last_label_ms = state.keyspace.history.wall_ms();
         self.wall_clock.ahead_ms = own.wall_ms.wrapping_sub(others_ms).cast_signed();
     }
@@ -141,19 +141,6 @@ impl Replica {
         }
         let agreed = self.voters_readings().filter(|reading| is_agreed(reading));
         agreed.min_by_key(|reading| reading.delay_ms).map(|reading| reading.earliest_ms(now_us))
-    }
-
-    /// Returns whether the leader runs version 0.3.0 and its wall clock disagrees with `wall_ms`.
-    /// That version timestamps entries by its own clock alone.
-    fn has_wrong_old_leader(&self, wall_ms: u64, now_us: u64) -> bool {
-        let is_old =
-            |leader: &NodeId| *leader != self.id() && !self.announcements.has_details(*leader);
-        let reading = self
-            .raft
-            .leader()
-            .filter(is_old)
-            .and_then(|leader| self.wall_clock.readings.get(&leader));
-        reading.is_some_and(|reading| !reading.agrees_with(wall_ms, now_us))
     }
 
     fn voters_readings(&self) -> impl Iterator<Item = &Reading> {

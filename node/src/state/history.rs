@@ -144,12 +144,7 @@ impl History {
         let retention = [start.position.0, wall_ms, older_offset, lost, self.bytes()];
         let budget =
             [budget.memory_bytes, budget.disk_bytes, budget.free_space_bytes].map(u64::from);
-        self.digest_with(retention.into_iter().chain(budget).filter(|_| self.is_replicated()))
-    }
-
-    /// Returns a hash of the history's settings, of `numbers`, and of the changes if they are
-    /// replicated.
-    pub(super) fn digest_with(&self, numbers: impl Iterator<Item = u64>) -> u64 {
+        let numbers = retention.into_iter().chain(budget).filter(|_| self.is_replicated());
         let SavedHistory { budget, revision, compacted, added_bytes, age_ms } = self.head;
         let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
         let changes = self.is_replicated().then_some(self.index.digest);

@@ -5,10 +5,10 @@
 //! leases by id, locks by name, keys in byte order, and nothing specific to a node.
 
 use data::SnapshotMeta;
+use wire::LeaseId;
 use wire::snapshot::{
     Record, SavedKey, SnapshotHead, decode_record, decode_unleased_key, missing_len,
 };
-use wire::{ClusterLevel, LeaseId};
 
 use super::State;
 use super::history::History;
@@ -48,18 +48,9 @@ impl StateEncoder {
 
     /// Starts a backup. It leaves out the history, whose positions mean nothing in a restored
     /// cluster, and which may hold deleted secrets.
-    ///
-    /// A backup of level 6 is labelled as level 5, which has the same formats. Otherwise the
-    /// `kvcli` of version 0.3.0 would refuse to save it. A restored cluster raises the level again.
     pub(crate) fn begin_backup(state: &mut State) -> StateEncoder {
         let empty = state.keyspace.history.restarted(state.position.last.index);
-        let mut encoder = StateEncoder::with_history(state, Some(&empty));
-        if let Some(head) = &mut encoder.head
-            && head.level.level == wire::LEVEL_0_4
-        {
-            head.level = ClusterLevel { pinned: head.level.pinned, ..ClusterLevel::default() };
-        }
-        encoder
+        StateEncoder::with_history(state, Some(&empty))
     }
 
     fn with_history(state: &mut State, other: Option<&History>) -> StateEncoder {
@@ -176,9 +167,6 @@ pub(crate) struct Loading {
     users: Users,
     sessions: Sessions,
     keyspace: Keyspace,
-    /// The numbers from the `FormerPart` records of a pre-release backup, needed only to verify its
-    /// digest.
-    former_parts: Vec<u64>,
 }
 
 impl Loading {
@@ -257,10 +245,6 @@ impl Loading {
                 history.restore(head);
                 Ok(())
             }
-            (Record::FormerPart(oldest), Some(_)) => {
-                self.former_parts.push(oldest.0);
-                Ok(())
-            }
             (Record::Kept(kept), Some(_)) if history.restore_retention(kept) => Ok(()),
             (Record::Branch(branch), Some(_)) if history.restore_branch(&branch) => Ok(()),
             (Record::Change(change), _) if history.restore_change(&change) => Ok(()),
@@ -285,8 +269,7 @@ impl Loading {
     /// Returns the loaded state at `position`, once all content has been added. Fails if the
     /// content is incomplete, or does not match its digest.
     pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, SnapshotContentError> {
-        let Loading { level_max: _, partial, head, mut users, sessions, keyspace, former_parts } =
-            self;
+        let Loading { level_max: _, partial, head, mut users, sessions, keyspace } = self;
         users.update();
         let counts = (sessions.count(), keyspace.key_count());
         let found =
@@ -297,7 +280,7 @@ impl Loading {
             return Err(found);
         };
         let members = Members::of_head(&head);
-        let mut state = State {
+        let state = State {
             keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
             sessions,
             members,
@@ -306,14 +289,7 @@ impl Loading {
             position,
             ..State::default()
         };
-        let mut found = state.content_digest();
-        if state.level.level < wire::LEVEL_MIN {
-            // A backup from before the first release, of a cluster that had no history.
-            found = state.digest_with(0);
-            state.level = ClusterLevel::default();
-        } else if !former_parts.is_empty() {
-            found = state.digest_with(state.keyspace.history.digest_with(former_parts.into_iter()));
-        }
+        let found = state.content_digest();
         if found != head.digest {
             return Err(SnapshotContentError::Digest { found, expected: head.digest });
         }
@@ -324,7 +300,7 @@ impl Loading {
 #[cfg(test)]
 mod tests {
     use raft::{DiskId, EntryHeader, EntryKind, Index, NodeId, Term};
-    use wire::command::{Announce, Member, Op, SessionId, WriteId};
+    use wire::command::{Announce, ClusterLevel, Member, Op, SessionId, WriteId};
     use wire::snapshot::SavedSession;
 
     use super::*;
@@ -595,28 +571,14 @@ mod tests {
     }
 
     #[test]
-    fn loading_a_backup_raises_an_obsolete_feature_level_to_the_supported_minimum() {
-        let mut state = state();
-        let mut content = Vec::new();
-        state.level.level = 4;
-        state.level.pinned = Some(4);
-        let mut encoder = StateEncoder::begin(&mut state);
-        encoder.history = HistoryEncoder::default();
-        encoder.head.as_mut().unwrap().digest = state.digest_with(0);
-        assert_eq!(encoder.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
-        assert_eq!(load(&content, 1000).unwrap().level, ClusterLevel::default());
-    }
-
-    #[test]
-    fn a_backup_of_a_level_6_cluster_is_labelled_level_5_and_keeps_the_pinned_level() {
+    fn a_backup_keeps_the_level_and_the_pin_of_its_cluster() {
         let mut state = state();
         let pinned = Some(wire::LEVEL_0_4);
         state.level = ClusterLevel { level: wire::LEVEL_0_4, version: "0.4.0".into(), pinned };
         let mut content = Vec::new();
         let mut encoder = StateEncoder::begin_backup(&mut state);
         assert_eq!(encoder.slice(&mut state, 1 << 20, &mut content), SliceStatus::End);
-        let expected = ClusterLevel { pinned, ..ClusterLevel::default() };
-        assert_eq!(load(&content, 1000).unwrap().level, expected);
+        assert_eq!(load(&content, 1000).unwrap().level, state.level);
     }
 
     #[test]

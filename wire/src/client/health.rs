@@ -408,7 +408,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
             )),
         );
     }
-    let details = setup.details.unwrap_or_default();
+    let details = setup.details;
     let Measured { election_us, sync_us, round_trips } = &setup.measured;
     let takes = |us: u64| {
         format!("takes {} ms; its election timeout is {} ms", us / 1000, election_us / 1000)

@@ -83,19 +83,3 @@ encoded! {
         UnreliableTime = 14,
     }
 }
-
-impl BusyReason {
-    /// Returns the reason that version 0.3.0 gives in the same situation. A follower of that
-    /// version repeats an HTTP request only for reasons that it knows.
-    #[doc(hidden)]
-    pub fn for_version_0_3(self) -> BusyReason {
-        match self {
-            BusyReason::Unconfirmed
-            | BusyReason::Applying
-            | BusyReason::RaisingLevel
-            | BusyReason::HandingOver => BusyReason::Uncommitted,
-            BusyReason::CatchingUp => BusyReason::Log,
-            known => known,
-        }
-    }
-}

@@ -5,7 +5,7 @@ use std::fmt;
 
 use raft::{ClusterId, Index, NodeId, Term};
 
-use crate::codec::{Added, Address, DecodeError, Explanation, Field, Name, Reader, Version};
+use crate::codec::{Address, DecodeError, Explanation, Field, Later, Name, Reader, Version};
 use crate::command::level::ClusterLevel;
 use crate::command::member::MemberRole;
 
@@ -153,11 +153,12 @@ encoded! {
         pub warnings: String as Explanation,
         /// Whether there are users, but no admin of all keys, so that no role is enforced.
         pub lacks_admin: bool,
-        /// The fields that version 0.4.0 has added, or `None` if the node runs 0.3.0.
-        pub details: Option<NodeDetails> as Added<NodeDetails>,
+        /// The node's clock, memory and disk reads. Every field that is added after this one is
+        /// also encoded as `Later`, because the previous release does not send it.
+        pub details: NodeDetails as Later<NodeDetails>,
     }
 
-    /// The part of a status that version 0.4.0 has added.
+    /// The part of a status that describes a node's clock, memory and disk reads.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct NodeDetails {
         /// The sustained duration of the node's disk reads of about 256 KiB, in microseconds; 0 if
@@ -422,7 +423,7 @@ mod tests {
                 start_error: "e".into(),
                 warnings: "w".into(),
                 lacks_admin: true,
-                details: Some(NodeDetails {
+                details: NodeDetails {
                     read_us: 1,
                     clock_ahead_ms: -2,
                     leader_max_data_bytes: 3,
@@ -431,7 +432,7 @@ mod tests {
                     is_time_disputed: true,
                     avoids_leading: false,
                     slows_writers_for: None,
-                }),
+                },
             },
         }
     }
@@ -484,8 +485,8 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {
-            let is_of_version_0_3 = len == bytes.len() - 44;
-            assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), is_of_version_0_3, "{len}");
+            let lacks_only_details = len == bytes.len() - 44;
+            assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), lacks_only_details, "{len}");
         }
         bytes.extend_from_slice(b"and more");
         assert_eq!(NodeStatus::decode(&bytes), Ok(status(RoleName::Leader)));

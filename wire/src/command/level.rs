@@ -17,7 +17,7 @@ pub const LEVEL_0_5: u16 = 7;
 
 /// The highest cluster feature level that this program supports. A release gets a new one if it
 /// adds operations or formats that the release before it does not know.
-pub const LEVEL_MAX: u16 = LEVEL_0_5 + cfg!(feature = "next-level") as u16;
+pub const LEVEL_MAX: u16 = LEVEL_0_5;
 
 encoded! {
     /// The feature level of a cluster, which selects the operations, formats and state digest that

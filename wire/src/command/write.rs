@@ -41,9 +41,6 @@ encoded! {
             /// present one.
             lease: Option<Option<LeaseId>>,
         } = 5,
-        /// Writes the present value again, so that the key gets a new version. It exists to test a
-        /// cluster of two versions.
-        Touch = 250 when "next-level",
     }
 
     /// A condition that a key must meet for a write or a transaction to take effect.
@@ -116,8 +113,6 @@ impl<'a> Write<'a> {
                 let lease = lease.flatten().map(NewLease::from);
                 Traits { reads_old: true, lease, value, ..at_level(LEVEL_MIN, "put") }
             }
-            #[cfg(feature = "next-level")]
-            Write::Touch => Traits { reads_old: true, ..at_level(crate::LEVEL_MAX, "touch") },
         }
     }
 

@@ -16,6 +16,10 @@ use crate::{checks, strategies};
 /// later versions still decode them.
 const RECORDED_LEN_MAX: usize = 600;
 
+/// The recorded frames that only a node of version 0.3.0 sends or receives. They are refused.
+const RETIRED: [(&str, &str); 4] =
+    [("0.3.0", "Hello Peer"), ("0.3.0", "PeerWelcome"), ("0.3.0", "Pong"), ("0.4.0", "Pong")];
+
 /// Passes the first frame in `bytes` to `read`.
 fn with_frame<T>(bytes: &[u8], read: impl FnOnce(Frame<'_>) -> T) -> T {
     let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
@@ -104,8 +108,13 @@ fn recorded_frames_of_every_version_are_decoded() {
                 |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
             let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(digits).collect();
             with_frame(&bytes, |frame| {
-                assert_eq!(name(frame), recorded, "{}", version.display());
+                kinds.push(frame.kind);
                 let mut again = Vec::new();
+                if RETIRED.iter().any(|(of, name)| version.ends_with(of) && *name == recorded) {
+                    assert_eq!(checks::encode_again(frame, &mut again), None, "{recorded}");
+                    return;
+                }
+                assert_eq!(name(frame), recorded, "{}", version.display());
                 assert!(
                     checks::encode_again(frame, &mut again).is_some(),
                     "{} {recorded} is refused",
@@ -117,7 +126,6 @@ fn recorded_frames_of_every_version_are_decoded() {
                     "{} {recorded} is misread",
                     version.display()
                 );
-                kinds.push(frame.kind);
             });
         }
     }

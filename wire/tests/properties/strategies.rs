@@ -113,10 +113,10 @@ fn peer_hello() -> impl Strategy<Value = PeerHello> {
             )| {
                 PeerHello {
                     origin: to.map(|to| to.0),
-                    details: Some(wire::hello::PeerDetails {
+                    details: wire::hello::PeerDetails {
                         avoids_leading: to.is_some(),
                         wall_ms: incarnation,
-                    }),
+                    },
                     node,
                     name,
                     to,
@@ -608,7 +608,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                         start_error: "a file".into(),
                         warnings: String::new(),
                         lacks_admin: voter,
-                        details: Some(Default::default()),
+                        details: Default::default(),
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
                             received_bytes: n[0],
                             total_bytes: n[1],
@@ -917,7 +917,7 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = PeerFrame<'static>> {
                 next_sync_ms,
                 commit_ms,
                 history_budget: Some(Default::default()),
-                wall_ms: commit_ms.is_multiple_of(2).then_some(7)
+                wall_ms: 7
             }
         }),
         Just(PeerFrame::Progress),

@@ -58,8 +58,6 @@ pub(super) fn effect<'a>(
                 None => Effect::Rewrite { old_len, kept_lease },
             }
         }
-        #[cfg(feature = "next-level")]
-        Write::Touch => Effect::Rewrite { old_len, kept_lease: None },
     })
 }
 
