@@ -10,7 +10,7 @@ use crate::exit::{Exit, Failure};
 #[derive(Args, Clone, Copy, Default, Debug)]
 pub(crate) struct Consent {
     /// On a deployed cluster: carry out the plan without asking
-    #[arg(long, short, alias = "yes-on-this-host")]
+    #[arg(long, short)]
     pub(crate) yes: bool,
     /// On a deployed cluster: allow faults that leave its clients without a majority
     #[arg(long)]

@@ -18,7 +18,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use clerk::internal::{Driver, requests};
-use clerk::{ClerkError, Reason, RefusedReason, RejectedReason, Tried};
+use clerk::{ClerkError, Reason, RefusedReason, Tried};
 use follower::Follower;
 use parking_lot::Mutex;
 use raft::Index;
@@ -227,11 +227,6 @@ fn find_cluster(
 /// Fails if `error` means that the cluster will go on refusing this process.
 fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
     let message = match error {
-        ClerkError::Rejected { reason: RejectedReason::Version } => {
-            "the nodes must be upgraded: versions before 0.4.0 cannot send their log. `kvcli \
-             status` shows the version of each"
-                .to_owned()
-        }
         ClerkError::Denied { message } => format!("only an admin can read the log: {message}"),
         ClerkError::Refused { endpoints, .. } if endpoints.iter().any(is_of_other_cluster) => {
             format!(

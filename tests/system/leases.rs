@@ -92,10 +92,11 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
     let found = json(&cluster, &["get", "web/1"]);
     assert_eq!(found["lease"], id.0.get());
     assert_eq!(found["lease_id"], lease);
-    let dump = cluster.kvcli(["dump", "-o", "jsonl"]).expect_stdout(&["\"lease\":"]);
-    assert!(!dump.to_string().contains("lease_id"), "0.3.0 could not load it");
-    let scan = cluster.kvcli(["scan", "-o", "jsonl"]).expect_stdout(&["lease_id"]);
-    cluster.kvcli_reading(&scan.stdout, ["load", "--dry-run"]).expect_code(0);
+    for command in ["dump", "scan"] {
+        let lines =
+            cluster.kvcli([command, "-o", "jsonl"]).expect_stdout(&["\"lease\":", "lease_id"]);
+        cluster.kvcli_reading(&lines.stdout, ["load", "--dry-run"]).expect_code(0);
+    }
     assert!(
         (1..=3_600_000).contains(&found["remaining_ms"].as_u64().expect("a number")),
         "{found}"

@@ -73,7 +73,7 @@ pub(crate) struct DirArgs {
 pub(crate) struct ClusterArgs {
     /// The file that describes a deployed cluster, to act on that one. See
     /// docs/testing/deployed.md.
-    #[arg(id = "cluster", long, alias = "nodes", value_name = "FILE")]
+    #[arg(id = "cluster", long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
 }
 

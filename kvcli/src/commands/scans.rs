@@ -62,7 +62,7 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
                 page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
             }
             Mode::Json | Mode::Jsonl => {
-                page.iter().try_for_each(|item| document(out, &json::Item::dumped(item)))
+                page.iter().try_for_each(|item| document(out, &json::Item::new(item, false)))
             }
             Mode::Table => items.write(out, page),
         }

@@ -106,13 +106,6 @@ impl<'a> Item<'a> {
         let pair = Pair::new(&item.key, (!keys_only).then_some(&item.value));
         Item { pair, version: item.version, modified: item.modified.0, lease: Lease::of(item) }
     }
-
-    /// Converts a key's record to its JSON line in `kvcli dump`. The line has no `lease_id`,
-    /// because `kvcli load` of version 0.3.0 refuses fields that it does not know.
-    pub(crate) fn dumped(item: &'a wire::KeyRecord) -> Item<'a> {
-        let lease = Lease::of(item).map(|lease| Lease { id: lease.id.only_number(), ..lease });
-        Item { lease, ..Item::new(item, false) }
-    }
 }
 
 /// The status of the key history: how far back it reaches, its size and its limits.

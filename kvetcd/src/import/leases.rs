@@ -58,11 +58,8 @@ async fn grant(clerk: &AsyncClerk, lease: LeaseId, ttl_ms: u64) -> Result<()> {
         renewed => return Ok(renewed?),
     }
     match clerk.execute(Op::Lease(LeaseOp::Import { lease, ttl_ms }).into()).await {
-        Err(ClerkError::Rejected { reason: RejectedReason::Level | RejectedReason::Version }) => {
-            bail!(
-                "the cluster cannot import leases yet. Upgrade all nodes to 0.4.0 or later, and \
-                 run: kvcli cluster pin-level none"
-            )
+        Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
+            bail!("the cluster's level is too low to import leases: kvcli cluster pin-level none")
         }
         written => Ok(clerk::internal::effective(written?).map(drop)?),
     }

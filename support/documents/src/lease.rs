@@ -13,20 +13,12 @@ use wire::LeaseId;
 #[derive(Serialize)]
 pub struct LeaseFields {
     lease: NonZeroU64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease_id: Option<String>,
-}
-
-impl LeaseFields {
-    /// Drops the string field `lease_id`, so that only the number `lease` is serialized.
-    pub fn only_number(self) -> LeaseFields {
-        LeaseFields { lease_id: None, ..self }
-    }
+    lease_id: String,
 }
 
 impl From<LeaseId> for LeaseFields {
     fn from(lease: LeaseId) -> LeaseFields {
-        LeaseFields { lease: lease.0, lease_id: Some(lease.to_string()) }
+        LeaseFields { lease: lease.0, lease_id: lease.to_string() }
     }
 }
 

@@ -97,17 +97,12 @@ impl Session {
     }
 
     /// Returns why the agent's command has ended, for an error message: the beginning of its
-    /// stderr, or advice to upgrade if the host's chaos is too old.
+    /// stderr.
     fn last_words(&mut self) -> String {
         let mut bytes = Vec::new();
         let mut errors = &self.errors;
         let _ = errors.rewind().and_then(|()| errors.take(QUOTED_LEN_MAX).read_to_end(&mut bytes));
         let said = String::from_utf8_lossy(&bytes);
-        if said.contains("unrecognized subcommand 'agent'") {
-            return "its chaos is older than 0.4.0: upgrade the package, or copy this chaos there \
-                    and set `chaos` in the file to its path"
-                .into();
-        }
         let said = Vec::from_iter(said.split_whitespace()).join(" ").replace(char::is_control, "");
         if said.is_empty() { "the command has ended".into() } else { said }
     }
