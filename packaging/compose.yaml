@@ -8,7 +8,7 @@
 name: kvraft
 
 x-node: &node
-  image: kvraft:0.4.0
+  image: kvraft:0.5.0
   pull_policy: never # it is in no registry
   restart: unless-stopped
   stop_grace_period: 30s

@@ -8,4 +8,4 @@ images:
     # Where you have pushed the image.
     newName: kvraft
     # A version, because a machine does not pull a tag again that it already has.
-    newTag: 0.4.0
+    newTag: 0.5.0

@@ -68,7 +68,7 @@ impl Site {
             # apt has no network here, and nobody to answer its questions.
             rm -rf /var/lib/apt/lists/*
             echo 'APT::Get::Assume-Yes true;' > /etc/apt/apt.conf.d/99yes
-            mv /srv/kvraft_*.deb /home/ops/kvraft_0.4.0_amd64.deb"
+            mv /srv/kvraft_*.deb /home/ops/kvraft_0.5.0_amd64.deb"
         ));
         let mut site = Site { admin, hosts: Vec::new() };
         site.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519");

@@ -9,7 +9,7 @@ use clerk::{Clerk, Options, ResumeToken};
 use nix::sys::signal::Signal;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput, process, programs};
+use tests::{Cluster, CommandOutput, process, programs, unique};
 use wire::{
     Compare, Condition, LockOp, NewLease, Op, Operand, Relation, Reply, Request, SessionId, Step,
     Txn, Write, WriteId,
@@ -229,15 +229,29 @@ fn start_and_compare(cluster: &mut Cluster, version: &Path, dump: &str) {
     assert!(["snapshot/", "log/"].iter().all(|prefix| run(cluster, "user list").contains(prefix)));
 }
 
+/// Returns whether this version is released, which the date in its heading in the changelog shows.
+fn is_released() -> bool {
+    let heading = concat!("## ", env!("CARGO_PKG_VERSION"), " - ");
+    let rest = include_str!("../../CHANGELOG.md").split_once(heading);
+    rest.is_some_and(|(_, date)| date.starts_with(char::is_numeric))
+}
+
 #[test]
 fn stored_data_of_every_version_is_still_readable() {
     let this_version = Path::new(VERSIONS).join(env!("CARGO_PKG_VERSION"));
     if std::env::var_os("RECORD_FORMATS").is_some() {
         record(&this_version);
     }
-    assert!(this_version.exists(), "this version is not recorded yet: see {README}");
     let entries = std::fs::read_dir(VERSIONS).expect("a directory").flatten();
-    for version in entries.map(|entry| entry.path()).filter(|path| path.is_dir()) {
+    let mut versions = Vec::from_iter(entries.map(|it| it.path()).filter(|path| path.is_dir()));
+    // Until the release, the formats may change, so fresh samples stand in for recorded ones.
+    let fresh = unique::directory();
+    if !this_version.exists() {
+        assert!(!is_released(), "this version is not recorded yet: see {README}");
+        record(fresh.path());
+        versions.push(fresh.path().to_owned());
+    }
+    for version in versions {
         let dump = std::fs::read_to_string(version.join("dump")).expect("a dump");
         let mut cluster = recorded_node(&version);
         let printed = dump_files(&cluster);
@@ -281,9 +295,7 @@ fn the_files_of_released_versions_are_unchanged() {
     check.args(["--check", "--strict", "--quiet", "SHA256SUMS"]).current_dir(VERSIONS);
     let checked = CommandOutput::run(check, b"");
     assert_eq!(checked.code, 0, "a released version was changed: see {README}\n{checked}");
-    // The date in its heading marks a version as released.
     let version = env!("CARGO_PKG_VERSION");
-    let is_released = include_str!("../../CHANGELOG.md").contains(&format!("## {version} - "));
     let sums = std::fs::read_to_string(format!("{VERSIONS}/SHA256SUMS")).expect("it exists");
-    assert!(!is_released || sums.contains(&format!(" {version}/")), "no checksums: see {README}");
+    assert!(!is_released() || sums.contains(&format!(" {version}/")), "no checksums: see {README}");
 }

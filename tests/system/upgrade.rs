@@ -1,7 +1,11 @@
-//! Pinning the level. `cargo xtask soak upgrade` tests clusters of two versions.
+//! Pinned levels, and peers that are too old. `cargo xtask soak upgrade` tests clusters of two
+//! versions.
 
 use serde_json::Value;
-use tests::Cluster;
+use tests::raw::Raw;
+use tests::wait::WAIT_MAX;
+use tests::{Cluster, wait_until};
+use wire::{Kind, Refused, RefusedReason};
 
 use crate::members::start_load;
 
@@ -27,4 +31,22 @@ fn a_level_that_no_member_supports_cannot_be_pinned() {
         .kvcli(["cluster", "pin-level", "999"])
         .expect_code(1)
         .expect_output(&["there is no level 999 yet"]);
+}
+
+#[test]
+fn a_peer_of_version_0_3_is_refused_with_the_advice_to_go_through_0_4() {
+    const ADVICE: &str = "upgrade to 0.4.0 first";
+    let mut frames = include_str!("../compat/0.3.0/frames").lines();
+    let hex = frames.find_map(|line| line.strip_prefix("Hello Peer: ")).expect("a greeting");
+    let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
+    let cluster = Cluster::start(1);
+    let mut peer = Raw::connect(&cluster.nodes[0].peer_addr);
+    peer.send(&Vec::from_iter((0..hex.len()).step_by(2).map(byte)));
+
+    let (kind, body) = peer.frame();
+    assert_eq!(kind, Kind::Refused);
+    let refused = Refused::decode(&body).expect("a refusal");
+    assert_eq!(refused.reason, RefusedReason::WrongVersion);
+    assert!(refused.message.contains(ADVICE), "{}", refused.message);
+    wait_until("the node logs the advice", WAIT_MAX, || cluster.log(0).contains(ADVICE));
 }

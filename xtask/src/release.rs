@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 
 use crate::{cargo, root, shell, target_dir};
 
-const VERSION: &str = "0.3.0";
-const COMMIT: &str = "07d52581e09eccb8f681dcf426012d396446cbe6";
+const VERSION: &str = "0.4.0";
+const COMMIT: &str = "4d1b0580a644aba8be1a9b71030847ff37bdfed0";
 
 /// Returns the reason if the last released version of kvraft cannot be built from the clone in
 /// `dir` on this machine.
@@ -25,12 +25,13 @@ pub(crate) fn obstacle(dir: &Path) -> Option<String> {
     })
 }
 
-/// Builds `kvnode` and `kvcli` of the last released version, from its git commit, and returns their
-/// directory.
+/// Builds `kvnode`, `kvcli` and `kvarchive` of the last released version, from its git commit, and
+/// returns their directory.
 pub(crate) fn build() -> Result<PathBuf> {
     let dir = unpack()?;
     let mut build = cargo_in(&dir);
-    build.args(["build", "--locked", "--release", "--package=kvnode", "--package=kvcli"]);
+    build.args(["build", "--locked", "--release"]);
+    build.args(["--package=kvnode", "--package=kvcli", "--package=kvarchive"]);
     shell::run(build.env("CARGO_PROFILE_RELEASE_DEBUG", "false"))?;
     Ok(dir.join("target/release"))
 }

@@ -238,6 +238,37 @@ fn no_write_is_lost_while_members_leave_and_return_and_leadership_is_transferred
 }
 
 #[test]
+#[ignore = "full tier"]
+fn a_node_switches_to_the_other_kvnode_when_it_restarts() {
+    if lacks("a_node_switches_to_the_other_kvnode_when_it_restarts") {
+        return;
+    }
+    let dir = unique::directory();
+    let other = dir.path().join("other-kvnode");
+    // A child writes the script, because a file that this process has open cannot be executed.
+    let script = r#"printf '#!/bin/sh\necho the other kvnode >&2\nexec "%s" "$@"\n' "$1" > "$0"
+        chmod +x "$0""#;
+    let mut write = programs::command("sh");
+    write.args(["-ec", script]).arg(&other).arg(programs::kvnode());
+    CommandOutput::run(write, b"").expect_code(0);
+    let other = format!("--other-kvnode={}", other.display());
+    let flags = [
+        "--nodes=3",
+        "--time=12s",
+        "--clients=6",
+        "--rate=300",
+        "--faults=restart,kill",
+        "--seed=4",
+        &other,
+    ];
+    expect_pass(dir.path(), &flags);
+    let log =
+        |name: &str| std::fs::read_to_string(dir.path().join("latest").join(name)).expect(name);
+    let logs = ["n1.log", "n2.log", "n3.log"].map(log).concat();
+    assert!(logs.contains("the other kvnode"), "{logs}");
+}
+
+#[test]
 fn a_run_without_faults_and_contention_is_inconclusive() {
     if lacks("a_run_without_faults_and_contention_is_inconclusive") {
         return;

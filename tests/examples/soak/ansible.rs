@@ -67,7 +67,7 @@ fn mistype_the_inventory(site: &mut Site) {
     for (edit, advice) in [
         ("s/^kvraft:/kvarft:/", "no hosts in the group kvraft"),
         ("s/kvraft_package/kvraft_pakage/", "Did you mean kvraft_package?"),
-        ("s/_amd64/_amd46/", "cannot read /home/ops/kvraft_0.4.0_amd46.deb"),
+        ("s/_amd64/_amd46/", "cannot read /home/ops/kvraft_0.5.0_amd46.deb"),
         ("s/db3:/bd3:/", "bd3 cannot be inspected"),
         ("/db3:/d", "The member db3 at db3:7217 is not in the inventory"),
         ("s/db3:/db3: {kvraft_name: n3}/", "db3 has the node db3"),
@@ -91,10 +91,10 @@ fn change_and_upgrade(site: &mut Site) {
         site.hosts[2].run("cat /etc/kvnode/db3.toml").ends_with("true\nmax-data-bytes = \"1GiB\"")
     );
     site.run("sed -i 's/db3: .*/db3:/' inventory.yml");
-    repack(site, "kvraft_next.deb", "echo >> usr/bin/kvnode", "0.4.0+next");
+    repack(site, "kvraft_next.deb", "echo >> usr/bin/kvnode", "0.5.0+next");
     site.expect_rolling_restart(|| site.under_writes("", || site.follow("Upgrade")));
     for host in &site.hosts {
-        assert_eq!(host.run("dpkg-query --show --showformat='${Version}' kvraft"), "0.4.0+next");
+        assert_eq!(host.run("dpkg-query --show --showformat='${Version}' kvraft"), "0.5.0+next");
     }
     site.expect_no_change("");
 }
@@ -286,8 +286,11 @@ pub(crate) fn upgrade(old_programs: &Path) -> bool {
         assert_eq!(site.run(&format!("kvcli {client} status -o json | jq -r {filter}")), version);
     };
     expect_version(&old_version);
-    site.run(&format!("kvcli {client} cluster pin-level 5"));
-    site.run("sudo apt install ./kvraft_0.4.0_amd64.deb");
+    site.run(&format!(
+        "level=$(kvcli {client} cluster level -o json | jq .supported)
+        kvcli {client} cluster pin-level $level"
+    ));
+    site.run("sudo apt install ./kvraft_0.5.0_amd64.deb");
     let take_over = "Take over a cluster that was set up by hand";
 
     site.hosts[1].run("echo 'log = \"debug\"' >> /etc/kvnode/n2.toml");
@@ -331,7 +334,7 @@ fn install_by_hand(site: &Site) {
 /// `edit` has shell commands that change the unpacked files.
 fn repack(site: &Site, name: &str, edit: &str, version: &str) {
     site.run(&format!(
-        "dpkg-deb --raw-extract kvraft_0.4.0_amd64.deb repacked
+        "dpkg-deb --raw-extract kvraft_0.5.0_amd64.deb repacked
         (cd repacked; {edit}; sed -i 's/^Version: .*/Version: {version}/' DEBIAN/control)
         dpkg-deb -Znone --root-owner-group --build repacked {name}
         rm -r repacked"

@@ -15,7 +15,9 @@ const MEMBERS: &str = include_str!("../../../docs/operate/members.md");
 const ACCESS: &str = include_str!("../../../docs/operate/access.md");
 const DEPLOYED: &str = include_str!("../../../docs/testing/deployed.md");
 
-const OLD: &str = "0.3.0";
+const OLD: &str = "0.4.0";
+/// The highest level of the version `OLD`.
+const OLD_LEVEL: u16 = wire::LEVEL_0_4;
 const NEW: &str = env!("CARGO_PKG_VERSION");
 
 /// The environment variables for access to the archive's S3 bucket, which the admin machine serves.
@@ -112,7 +114,7 @@ fn install(site: &Site) {
         set_up_machine(site, number, OLD);
     }
     follow(site, Place::Node(1), found);
-    // The settings file, and a `chaos` that can watch this cluster, need the new package here.
+    // The `chaos` that watches this cluster is that of the new package.
     site.run(&format!("sudo apt install ./{}; mkdir -p .config", package(NEW)));
     site.run(&first_write.replace("/etc/kvcli.toml", ".config/kvcli.toml"));
     expect_version(site, OLD);
@@ -185,7 +187,7 @@ fn change_version(site: &mut Site, version: &str) {
         }
     });
     expect_version(site, version);
-    assert_eq!(level(site), "5");
+    assert_eq!(level(site), OLD_LEVEL.to_string());
 }
 
 fn unpin(site: &mut Site) {

@@ -3,13 +3,15 @@
 
 mod archive; // `kvarchive` before and after the upgrade
 pub(crate) mod arm64; // two architectures instead of two versions
-mod backup; // the way back after the level has risen
+mod http; // retries of keyed writes
 pub(crate) mod mixed; // two versions with a full key history
+mod too_old; // the last release after the level has risen
 mod version; // the programs of one version
 mod workload; // the clients, and what they check
 
 use std::path::Path;
 
+use http::KeyedWrites;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, programs, wait_until};
 use version::{Kvcli, Version};
@@ -27,13 +29,18 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     let new = Version::in_dir(programs::kvnode().parent().expect("a directory"));
     assert_ne!(old.number, new.number, "the versions must differ");
 
-    let cluster = found(&old);
-    archive::expect_refusal(&cluster);
+    let mut cluster = found(&old);
+    cluster.serve_http();
+    for node in 0..NODES {
+        mixed::restart(&mut cluster, node, &old);
+    }
     let old_admin = Kvcli::new(&old, &cluster, "root");
     let new_admin = Kvcli::new(&new, &cluster, "root");
     let level = old_admin.number("cluster level", "level");
     old_admin.run(&format!("cluster pin-level {level}"));
     old_admin.run(&format!("cluster history {HISTORY_BYTES}"));
+    archive::save_old_cluster(&cluster, &old, &new);
+    let mut keyed = KeyedWrites::new(&cluster);
     let workload = Workload::start(&old_admin, &new_admin, &new_admin);
     let mut test = Upgrade {
         cluster,
@@ -47,7 +54,14 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     for (step, version) in [("upgrade", &new), ("rollback", &old), ("second upgrade", &new)] {
         for node in 0..NODES {
             println!("{step}: n{} gets {}", node + 1, version.number);
-            test.install(node, version);
+            if node == 1 {
+                // Each version must also recover a log that the other has not closed.
+                test.cluster.kill(node);
+                test.start(node, version);
+            } else {
+                test.install(node, version);
+            }
+            keyed.retry_and_write();
             // Until the last node has its turn, it runs the other version.
             let last = NODES - 1;
             if node != last {
@@ -60,23 +74,32 @@ pub(crate) fn run(release_dir: &Path) -> bool {
         }
     }
 
+    let level_max = u64::from(wire::LEVEL_MAX);
+    assert!(level < level_max, "this version has no new level");
+    let mut pinned_keys = String::new();
     // The log of these nodes is so short that the archiver could get a gap under load.
     test.workload.while_paused(|| {
-        archive::replay_across(&test.cluster, &new_admin, || {
+        new_admin.run("backup pinned.backup");
+        pinned_keys = new_admin.run(too_old::LASTING_KEYS);
+        keyed.retry_and_write();
+        archive::replay_across(&test.cluster, &old, &new, || {
             new_admin.run("cluster pin-level none");
             wait_until("the cluster has the level of this version", WAIT_MAX, || {
-                new_admin.number("cluster level", "level") == u64::from(wire::LEVEL_MAX)
+                new_admin.number("cluster level", "level") == level_max
             });
         });
     });
+    keyed.retry_and_write();
     test.work_and_compare();
     test.workload.finish(&new_admin);
     test.cluster.wait_equal();
-    backup::go_back(test.cluster, &old);
+    too_old::expect_refusals(&mut test.cluster, &old, &new);
+    too_old::go_back(test.cluster, &old, &pinned_keys);
     true
 }
 
-/// Founds and starts a cluster without users, whose nodes all run the `kvnode` of `version`.
+/// Founds and starts a cluster without users, whose nodes all run the `kvnode` of `version`, and
+/// waits until it has the level of that version.
 fn found_without_users(version: &Version) -> Cluster {
     let mut cluster = Cluster::prepare(NODES);
     println!("after a failure, the nodes' files and logs stay in {}", cluster.path().display());
@@ -87,6 +110,10 @@ fn found_without_users(version: &Version) -> Cluster {
     cluster.init_all().expect("kvnode init");
     cluster.start_all();
     cluster.wait_healthy();
+    let anybody = Kvcli::new(version, &cluster, "root").without_user();
+    wait_until("the level has risen", WAIT_MAX, || {
+        anybody.number("cluster level", "level") == anybody.number("cluster level", "supported")
+    });
     cluster
 }
 
@@ -119,6 +146,11 @@ impl<'a> Upgrade<'a> {
     /// Restarts a node with another version.
     fn install(&mut self, node: usize, version: &'a Version) {
         assert!(self.cluster.terminate(node).success());
+        self.start(node, version);
+    }
+
+    /// Starts a node that is down with this version.
+    fn start(&mut self, node: usize, version: &'a Version) {
         self.cluster.nodes[node].kvnode = version.kvnode();
         self.versions[node] = version;
         self.cluster.start_node(node);

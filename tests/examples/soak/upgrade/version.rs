@@ -6,10 +6,10 @@ use std::process::Command;
 use tests::cli::LONG_TIMEOUT;
 use tests::{Cluster, CommandOutput, programs};
 
-/// A directory with `kvnode` and `kvcli`.
+/// A directory with `kvnode`, `kvcli` and `kvarchive`.
 pub(super) struct Version {
     dir: PathBuf,
-    /// The version number, for example `0.3.0`.
+    /// The version number, for example `0.4.0`.
     pub(super) number: String,
     /// The label of this build in the test's output: the version number by default, or for example
     /// `arm64`.
@@ -32,6 +32,10 @@ impl Version {
 
     pub(super) fn kvnode(&self) -> PathBuf {
         self.dir.join("kvnode")
+    }
+
+    pub(super) fn kvarchive(&self) -> PathBuf {
+        self.dir.join("kvarchive")
     }
 }
 
