@@ -1,7 +1,7 @@
 openapi: 3.0.3
 info:
   title: kvraft
-  version: 0.4.0
+  version: 0.5.0
   description: >-
     The HTTP API of a kvraft node. Any node serves any request. Later versions may add requests and
     fields. In JSON, bytes that are not UTF-8 are in base64, in a field whose name ends with _b64.
