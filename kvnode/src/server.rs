@@ -18,6 +18,7 @@ mod reporting; // what the node has noticed, in the log
 mod self_check; // whether the node would start again
 pub(crate) mod signals; // signals as events
 mod slow_turns; // where the slowest turns spent their time
+mod stopping; // a planned stop
 mod stream; // a socket with its buffers
 #[cfg(test)]
 mod tests; // tests of the loop
@@ -33,14 +34,12 @@ use admission::error_limits::ErrorLimits;
 use admission::greeting_slots::GreetingSlots;
 pub(crate) use admission::listener::Listener;
 use connection::{
-    Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
+    CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
 };
 use data::StoreError;
 pub(crate) use http::response::{Delivery, Response};
 use idle::IdleConnections;
-use limits::{
-    DESCRIPTORS_MIN, POLL_EVENTS_MAX, STOP_FLUSH_MAX, TURN_POLLS_MAX, clients_max, incoming_max,
-};
+use limits::{DESCRIPTORS_MIN, POLL_EVENTS_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
 use links::bootstrap::Bootstrap;
 use links::resolver::Resolver;
 use links::{ConnectionAction, Links};
@@ -147,6 +146,8 @@ pub(crate) struct Server {
     bootstrap: Bootstrap,
     signals: Signals,
     signalled: Option<Signal>,
+    /// Whether a stop has reached the step in which clients get their last replies.
+    is_draining: bool,
     log: Log,
     certificates: Option<Certificates>,
     node_names: Vec<String>,
@@ -236,6 +237,7 @@ impl Server {
             bootstrap: Bootstrap::new(bootstrap_addresses),
             signals,
             signalled: None,
+            is_draining: false,
             log,
             certificates,
             name,
@@ -286,22 +288,12 @@ impl Server {
             let signalled = self.turn(&mut events)?;
             if let Some(signal) = signalled {
                 tracing::info!("stopping: {signal}");
-                self.hand_over(&mut events)?;
-                return self.stop().map(|()| None);
+                return self.stop(&mut events).map(|()| None);
             }
             if self.invited_by.is_some() {
                 return Ok(self.invited_by);
             }
         }
-    }
-
-    /// Lets another voter lead before this node stops. Then clients wait for milliseconds, not for
-    /// an election.
-    fn hand_over(&mut self, events: &mut Events) -> Result<(), Failure> {
-        while self.node.hand_over() {
-            self.turn(events)?;
-        }
-        Ok(())
     }
 
     fn until_next_turn(&self, now: Instant) -> Duration {
@@ -378,6 +370,10 @@ impl Server {
     fn take_signals(&mut self) {
         while let Some(request) = self.signals.take() {
             match request {
+                // A terminal and a parent process often both send one, so it is no sign of haste.
+                Request::Stop(signal) if self.node.is_stopping() => {
+                    tracing::info!("{signal}: the node is already stopping")
+                }
                 Request::Stop(signal) => self.signalled = Some(signal),
                 Request::Reload => self.reload(),
                 Request::Unknown(signal) => tracing::warn!("{signal}: ignored"),
@@ -393,6 +389,8 @@ impl Server {
         // Connections that find this turn full are first in the next. Otherwise one client could
         // fill every turn.
         let mut postponed = Vec::new();
+        // A peer's replies and its end arrive on different connections, and the replies come first.
+        let mut ended = Vec::new();
         work_for(time, || {
             let Some(key) = self.network.next_ready(kind) else { return false };
             let was_full = self.is_turn_full();
@@ -402,6 +400,9 @@ impl Server {
                 Ok(ReadStatus::Drained) => {}
                 Ok(ReadStatus::More) if was_full => postponed.push(key),
                 Ok(ReadStatus::More) => self.network.queue(key),
+                Err(reason @ CloseReason::Stream(_)) if kind == ListenerKind::Peer => {
+                    ended.push((key, reason))
+                }
                 Err(reason) => self.close(key, reason, now),
             }
             self.limit_unauthenticated(now);
@@ -409,6 +410,9 @@ impl Server {
             count > 0
         });
         self.network.queue_first(kind, &postponed);
+        for (key, reason) in ended {
+            self.close(key, reason, now);
+        }
     }
 
     fn is_turn_full(&self) -> bool {
@@ -707,34 +711,6 @@ impl Server {
             };
             self.close(key, reason, now);
         }
-    }
-
-    /// Stops the node cleanly: finishes pending work, marks the log as completely synced for the
-    /// next start, and tries to send the last replies.
-    fn stop(mut self) -> Result<(), Failure> {
-        notify::stopping();
-        self.finish_work()?;
-        self.node.requests.audit.skip_to(raft::Index(u64::MAX));
-        self.finish_work()?;
-        self.node.seal()?;
-        let start = Instant::now();
-        let mut events = Events::with_capacity(POLL_EVENTS_MAX);
-        loop {
-            self.network.flush_all();
-            self.close_queued(start);
-            let waiting = self.network.iter().any(|(_, connection)| {
-                matches!(connection.state, ConnectionState::Client(Client { .. }))
-                    && !connection.stream.output.is_empty()
-            });
-            if !waiting || start.elapsed() >= STOP_FLUSH_MAX {
-                break;
-            }
-            self.take_events(&mut events, Duration::from_millis(10))?;
-        }
-        if let Some(audit) = self.network.audit.take() {
-            audit.finish();
-        }
-        Ok(())
     }
 }
 

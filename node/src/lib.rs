@@ -29,6 +29,7 @@ mod replica; // one member of a Raft group
 mod requests; // requests of clients, pending and answered
 mod state; // the replicated state
 mod status; // the reply to a status request
+mod stop; // a planned stop
 mod stored; // the data directory at a start
 pub mod turn; // one turn of the event loop
 pub mod work; // how much one turn may do
@@ -48,5 +49,6 @@ pub use requests::{audit, shares};
 pub use state::members::first_entry;
 pub use state::{Applied, Change, State, WriteResult};
 pub use status::ProcessStatus;
+pub use stop::StopStatus;
 pub use stored::Stored;
 pub use wire::Credentials;

@@ -31,6 +31,21 @@ pub(crate) const FORWARDED_BYTES_MAX: usize = 4 << 20;
 /// The timeout of a forwarded request that makes no progress, in election timeouts.
 pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 
+/// How long a stopping node waits for a successor and for its writes, in election timeouts. A
+/// forwarded write has time to fail once, and to be repeated at the next leader.
+pub(crate) const STOP_ELECTIONS_MAX: u64 = 2 * FORWARDED_ELECTIONS_MAX;
+
+/// The lower bound of that time, for clusters with short election timeouts.
+pub(crate) const STOP_US_MIN: u64 = 6_000_000;
+
+/// The upper bound of that time. Service managers usually kill a process 30 seconds after they have
+/// asked it to stop.
+pub(crate) const STOP_US_MAX: u64 = 20_000_000;
+
+/// The number of snapshots for which a stopping node waits while it has damaged files. The first
+/// may have begun before the damage was found.
+pub(crate) const STOP_REPAIR_SNAPSHOTS_MAX: u64 = 3;
+
 /// Memory for lines of the audit log, from the moment when their write is accepted until they are
 /// in the file.
 pub(crate) const AUDIT_BYTES_MAX: usize = 32 << 20;

@@ -21,6 +21,7 @@ use crate::state::hash::mix;
 use crate::state::members::{Members, membership_of};
 use crate::state::{State, payload};
 use crate::status::ProcessStatus;
+use crate::stop::Stop;
 use crate::stored::Stored;
 use crate::work::WorkMeter;
 
@@ -34,8 +35,8 @@ pub struct Node {
     leading: Option<Term>,
     /// The facts that the last events have reported, so that only changes are logged.
     reported: Report,
-    /// The time until which a stopping node waits for another leader to take over.
-    stop_at_us: Option<u64>,
+    /// The progress of a planned stop, once one has begun.
+    pub(crate) stop: Option<Stop>,
     pub counters: Counters,
     /// The last entry that may be applied, because it is both committed and saved.
     pub(crate) apply_until: Index,
@@ -136,7 +137,7 @@ impl Node {
             replica,
             requests,
             leading: None,
-            stop_at_us: None,
+            stop: None,
             reported,
             counters,
             apply_until: Index(0),
@@ -507,22 +508,6 @@ impl Node {
         let is_listed =
             members.named(&hello.name).is_some_and(|id| members.peer_addr(id) == hello.peer_addr);
         self.is_new() && is_listed && hello.to.is_some_and(|to| !members.contains(to))
-    }
-
-    /// Prepares a stop: hands leadership to another voter, for two election timeouts at most, and
-    /// finishes a repair. Returns whether to wait and call it again after the next turn.
-    pub fn hand_over(&mut self) -> bool {
-        let now_us = self.replica.clock.now_us;
-        let is_repairing = !self.replica.is_refilling()
-            && self.replica.snapshot_handler().hurry_repair(&self.state);
-        if *self.stop_at_us.get_or_insert(now_us + 2 * self.replica.election_us()) <= now_us {
-            return is_repairing;
-        }
-        let raft = &mut self.replica.raft;
-        raft.transferring_to().is_some()
-            || raft.transfer_leadership(None).is_ok()
-            || !self.requests.awaiting_transfer.is_empty()
-            || is_repairing
     }
 
     pub fn name_of(&self, node: NodeId) -> &str {

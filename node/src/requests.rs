@@ -22,6 +22,7 @@ mod reserve; // what a full store still accepts
 pub(crate) mod scans; // open scans
 pub mod shares; // each user's share of memory and time
 pub(crate) mod staleness; // how old a stale read may be
+mod stopping; // the pending requests of a node that stops
 #[cfg(test)]
 mod tests;
 mod watches; // watches that wait for a change
@@ -110,6 +111,7 @@ impl Node {
             // Monitoring must work on an overloaded or excluded node, too.
             Request::Status | Request::Members => self.serve(id, request),
             _ if let Some(refusal) = self.refusal(&request, has_quota) => Some((id, refusal)),
+            _ if self.turns_away(client) => Some((id, self.not_leader())),
             Request::Write { command } if self.must_queue(&id) => {
                 // A follower limits by itself what it forwards.
                 if id.caller.via.is_none() {

@@ -1,6 +1,8 @@
 //! No acknowledged write is lost or done twice, whichever node is killed. With SIGKILL no handler
 //! runs and no buffer is flushed.
 
+mod stops; // a node that gets SIGTERM answers the requests that it has received
+
 use std::time::Duration;
 
 use test_support::effort;

@@ -95,7 +95,7 @@ fn status_of_a_healthy_cluster_exits_0_and_of_a_degraded_one_exits_1() {
 
 /// Binds a socket for systemd notifications in `/tmp`. The path of a socket has at most 107 bytes,
 /// so the directory of a test may be too deep for it.
-fn notify_socket() -> (UnixDatagram, tempfile::TempPath) {
+pub(crate) fn notify_socket() -> (UnixDatagram, tempfile::TempPath) {
     let bound = tempfile::Builder::new().make_in("/tmp", |path| UnixDatagram::bind(path));
     let (socket, path) = bound.expect("a socket").into_parts();
     socket.set_read_timeout(Some(tests::wait::WAIT_MAX)).expect("a timeout");

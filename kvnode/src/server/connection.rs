@@ -371,6 +371,11 @@ impl Connection {
         }
     }
 
+    /// Returns whether bytes have arrived that the node has not handled yet, as of the last poll.
+    pub(crate) fn has_unread_input(&self) -> bool {
+        self.stream.readable || self.stream.input.pending_len() > 0
+    }
+
     /// Tells a peer once per `interval` that a long frame from it is still arriving, so that the
     /// peer does not time out. Returns whether it did.
     pub(crate) fn report_progress(&mut self, interval: Duration, now: Instant) -> bool {

@@ -110,8 +110,12 @@ impl Server {
             ReadStatus::Drained
         };
         connection.note_request(is_whole, is_whole, now);
+        let is_last = is_whole && self.is_draining && !connection.has_unread_input();
         if let Some(client) = self.network.client(key) {
             client.paused = is_whole; // the next request waits until the response is sent
+            if let Some(exchange) = client.http.as_mut().filter(|_| is_last) {
+                exchange.make_last();
+            }
             let work =
                 if matches!(task, Some(Task::Scrape(_))) { SCRAPE_WORK } else { REQUEST_WORK };
             self.node.requests.shares.charge(client.account(), work + taken);

@@ -209,5 +209,13 @@ pub(crate) const SOURCES_MAX: usize = 1024;
 /// client that provokes ever new ones is limited only by the rate of log lines.
 pub(crate) const REFUSALS_MAX: usize = 1024;
 
+/// How long a stopping node waits for the next request of a client, and for the greeting of a new
+/// connection.
+pub(crate) const STOP_NEXT_REQUEST_MAX: Duration = Duration::from_millis(500);
+
+/// How long a stopping node waits for a client that neither finishes its request nor reads its
+/// replies.
+pub(crate) const STOP_STALLED_MAX: Duration = Duration::from_secs(2);
+
 /// Time for the last replies to be sent when the node stops.
 pub(crate) const STOP_FLUSH_MAX: Duration = Duration::from_millis(500);

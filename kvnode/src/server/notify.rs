@@ -41,6 +41,33 @@ pub(crate) fn stopping() {
     let _ = sd_notify::notify(&[NotifyState::Stopping]);
 }
 
+/// Keeps the service manager from killing a stopping node during a repair, which may take longer
+/// than `TimeoutStopSec=`.
+#[derive(Default)]
+pub(crate) struct StopExtension {
+    renewed: Option<Instant>,
+}
+
+impl StopExtension {
+    /// The time that each message asks for, counted from its arrival. It covers the last sync of a
+    /// large snapshot and the rest of the stop.
+    const ASKED_US: u32 = 120_000_000;
+    const RENEW_EVERY: Duration = Duration::from_secs(1);
+
+    /// Asks for more time, unless that was just done.
+    pub(crate) fn renew(&mut self, now: Instant) {
+        const STATUS: &str = "finishing the repair of damaged files before the stop";
+        match self.renewed {
+            Some(renewed) if now.duration_since(renewed) < Self::RENEW_EVERY => return,
+            Some(_) => {}
+            None => tracing::warn!("{STATUS}: do not kill this process"),
+        }
+        self.renewed = Some(now);
+        let extension = NotifyState::ExtendTimeoutUsec(Self::ASKED_US);
+        let _ = sd_notify::notify(&[NotifyState::Status(STATUS), extension]);
+    }
+}
+
 /// Tells the service manager twice per `WatchdogSec=` that the event loop runs. Otherwise it
 /// restarts the node.
 pub(crate) struct Watchdog {

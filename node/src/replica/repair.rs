@@ -223,26 +223,6 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_waits_for_the_snapshot_that_repairs_damage() {
-        let mut leader = Member::leader();
-        for _ in 0..9 {
-            put(&mut leader, b"k").unwrap();
-        }
-        leader.node.hand_over();
-        for _ in 0..70 {
-            leader.tick(0);
-        }
-        assert!(!leader.node.hand_over(), "nobody has taken over in time");
-        leader.disk.delete(&data::snapshot_path(leader.node.raft().snapshot()));
-        for _ in 0..2 {
-            while !leader.node.replica.store.scrub_slice().unwrap() {}
-        }
-        assert!(leader.node.hand_over());
-        leader.drive();
-        assert!(!leader.node.hand_over() && !leader.node.store().is_snapshot_damaged());
-    }
-
-    #[test]
     fn a_node_that_is_refetching_lost_entries_refuses_logins_and_stale_reads() {
         let Member { mut node, .. } = Member::leader();
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();

@@ -199,6 +199,11 @@ impl CachedWrites {
         is_new
     }
 
+    /// Returns whether no write is held back.
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0 && self.refused.is_empty()
+    }
+
     pub(crate) fn is_unwanted(&self, token: Index) -> bool {
         self.claims.contains_key(&token)
     }

@@ -228,16 +228,34 @@ impl Forwarding {
         let is_stuck = is_far_behind || self.decided_since_us + timeout_us <= now_us;
         let unapplied = self.decided.extract_if(.., |_, _| is_stuck);
         let unanswered = unanswered.map(|(_, forwarded)| forwarded.request);
-        let mut replies = Vec::new();
-        for request in unanswered.chain(unapplied.map(|(_, read)| read.request)) {
-            let reply = match request.kind {
-                RequestKind::Watch => Reply::NotLeader { leader: None, client_addr: String::new() },
-                _ => Reply::LeadershipLost,
-            };
-            replies.push((request, reply));
-        }
-        replies
+        unanswered.chain(unapplied.map(|(_, read)| read.request)).map(without_reply).collect()
     }
+
+    /// Removes the requests whose kind `is_meant`, and returns their replies, as `abandon` does.
+    pub(super) fn abandon_kinds(
+        &mut self,
+        is_meant: impl Fn(RequestKind) -> bool,
+    ) -> Vec<AddressedReply> {
+        let unanswered = self.pending.extract_if(.., |_, sent| is_meant(sent.request.kind));
+        let unapplied = self.decided.extract_if(.., |_, read| is_meant(read.request.kind));
+        let unanswered = unanswered.map(|(_, forwarded)| forwarded.request);
+        unanswered.chain(unapplied.map(|(_, read)| read.request)).map(without_reply).collect()
+    }
+
+    /// Returns whether a forwarded request is unanswered, apart from those that wait for a lock.
+    pub(super) fn has_writes(&self) -> bool {
+        !self.decided.is_empty()
+            || self.pending.values().any(|sent| sent.request.kind != RequestKind::Watch)
+    }
+}
+
+/// Answers a forwarded request without the leader's reply. A write may have taken effect.
+fn without_reply(request: RequestId) -> AddressedReply {
+    let reply = match request.kind {
+        RequestKind::Watch => Reply::NotLeader { leader: None, client_addr: String::new() },
+        _ => Reply::LeadershipLost,
+    };
+    (request, reply)
 }
 
 impl Node {

@@ -41,6 +41,10 @@ impl WaitingOperators {
         ))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.checking.is_empty() && self.changes.is_empty() && self.transfers.is_empty()
+    }
+
     /// Answers all pending changes, after this node has lost its leadership.
     pub(crate) fn leadership_lost(&mut self) -> impl Iterator<Item = AddressedReply> {
         // Nothing was appended for these.

@@ -49,6 +49,15 @@ impl QueuedWrites {
         queue.writes.push_back(write);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes and returns all waiting writes.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = QueuedWrite> {
+        std::mem::take(&mut self.0).into_values().flat_map(|queue| queue.writes)
+    }
+
     fn pop(&mut self, source: Source) -> Option<QueuedWrite> {
         let queue = self.0.get_mut(&source)?;
         let write = queue.writes.pop_front()?;

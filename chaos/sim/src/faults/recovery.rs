@@ -112,6 +112,10 @@ pub(crate) fn calm_core(world: &mut World) {
     world.network.heal();
     world.triggers = Triggers::default();
     for node in 0..world.hosts.len() {
+        // A stop cannot be taken back, and would outlast the faults.
+        if world.hosts[node].process.as_ref().is_some_and(|running| running.is_stopping()) {
+            process::kill(world, node, Death::Process, None);
+        }
         if world.core.contains(&node) {
             calm_node(world, node);
         } else {

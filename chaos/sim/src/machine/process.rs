@@ -1,8 +1,13 @@
 //! Starts, drives and kills the processes of the machines.
 
+use std::collections::BTreeSet;
+
 use data::{Disk, DiskCall, FakeDisk, OpenError, Options, StoreError};
 use node::names::Names;
-use node::{Event as NodeEvent, Node, NodeConfig, NodeError, SnapshotContentError, Stored, TooOld};
+use node::{
+    Event as NodeEvent, Node, NodeConfig, NodeError, SnapshotContentError, StopStatus, Stored,
+    TooOld,
+};
 use raft::Incarnation;
 use wire::RefusedReason;
 
@@ -219,7 +224,7 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
 }
 
 /// Shuts a process down gracefully, as on SIGTERM. As in the server, the node first hands over
-/// leadership, finishes its work, and ends its log with an empty batch which proves that the rest
+/// leadership, answers its writes, and ends its log with an empty batch which proves that the rest
 /// was synced.
 pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u64) {
     let is_paused = is_paused(world, node);
@@ -229,7 +234,16 @@ pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u6
     else {
         return;
     };
-    if is_paused || host.syncing || running.hand_over() || running.has_work() {
+    let is_over = !is_paused
+        && !host.syncing
+        && match running.advance_stop(BTreeSet::new()) {
+            StopStatus::Repairing | StopStatus::HandingOver | StopStatus::Draining => false,
+            StopStatus::Drained | StopStatus::TimedOut => {
+                running.abandon_writes();
+                !running.has_work()
+            }
+        };
+    if !is_over {
         turn(world, node, TurnKind::Timer);
         return world.after(TURN_US, Event::Stop { node, incarnation, down_us });
     }

@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd as _};
 
+use mio::Registry;
 use mio::net::{TcpListener, TcpStream};
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::socket::{Shutdown, setsockopt, shutdown, sockopt};
 
 use crate::server::limits::{KEEPALIVE_AFTER_S, KEEPALIVE_EVERY_S, UNACKNOWLEDGED_MS_MAX};
 
@@ -50,6 +51,15 @@ impl Listener {
             pending: false,
             reserve: Some(File::open("/dev/null")?),
         })
+    }
+
+    /// Stops listening, so that the kernel refuses new connections. It does nothing the second
+    /// time.
+    pub(crate) fn close(&mut self, registry: &Registry) {
+        if registry.deregister(&mut self.socket).is_ok() {
+            // After an error, new clients wait until the process has exited.
+            let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
+        }
     }
 
     pub(crate) fn accept(&mut self) -> Accepted {

@@ -329,6 +329,11 @@ impl Exchange {
         self.continue_with(Some(HttpRequestKind::Watch(next)), out);
     }
 
+    /// Lets the response say that the connection closes, unless its head is already written.
+    pub(crate) fn make_last(&mut self) {
+        self.closes |= !self.is_begun;
+    }
+
     /// Returns whether the response is a watch, which continues until the client disconnects.
     pub(crate) fn is_endless(&self) -> bool {
         matches!(self.ask, HttpRequestKind::Watch(_))
