@@ -262,6 +262,33 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
     }
 }
 
+/// Only the start of a large file is examined. If that has few line feeds and a tab between each
+/// two, as a database or an archive of a dump may, it looks like keys and values.
+#[test]
+fn a_large_foreign_file_is_refused_even_if_its_start_passes_for_lines() {
+    let node = Fake::new(Behaviour::Serves);
+    let bolt = [&[0; 16][..], b"\xed\xda\x0c\xed\t\n\t", &[0; 200_000]].concat();
+    let tar = [&b"dump"[..], &[0; 253], b"ustar", &[0; 250], &lines(10_000), &[0; 1024]].concat();
+    let redis = [&b"REDIS0011\xfa\tredis-ver"[..], &[b'x'; 200_000]].concat();
+    for (input, why) in [(bolt, "snapshot of etcd"), (tar, "tar archive"), (redis, "of Redis")] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        std::fs::write(&file, input).unwrap();
+        let ran = run_at(&[&node], ["load", file.to_str().unwrap()]).expect(2);
+        assert!(ran.stderr.contains(why) && writes(&node) == 0, "{why}: {ran:?}");
+    }
+}
+
+#[test]
+fn a_large_dump_is_loaded_although_its_first_key_resembles_a_signature() {
+    let node = Fake::new(Behaviour::Serves);
+    for key in [&b"<\x01"[..], b"\x1f\x8b", b"REDIS0"] {
+        let input = [key, b"\t", &[b'x'; 200_000], b"\n"].concat();
+        run_reading(&[&node], &input, ["load"]).expect(0);
+        assert_eq!(node.value(key).map(|value| value.len()), Some(200_000));
+    }
+}
+
 #[test]
 fn etcd_and_consul_exports_are_recognised_with_warnings_for_dropped_attributes() {
     let node = Fake::new(Behaviour::Serves);

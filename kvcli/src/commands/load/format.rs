@@ -18,11 +18,13 @@ const SAMPLE_LEN: u64 = 128 << 10;
 const JSON_START_LEN: usize = 16;
 /// The maximum number of bytes that are quoted if the input is an error message.
 const ERROR_SHOWN_MAX: usize = 300;
+/// The minimum length of a signature that a dump is unlikely to have by accident.
+const TELLING_LEN_MIN: usize = 3;
 
 /// The signatures of file types that users may load by mistake. Each row has an offset, the bytes
 /// at that offset, and the error message.
 const FOREIGN: [(usize, &[u8], &str); 9] = [
-    (0, b"\x1f\x8b", "it is compressed: gzip -dc FILE | kvcli load"),
+    (0, b"\x1f\x8b\x08", "it is compressed: gzip -dc FILE | kvcli load"),
     (0, b"\x28\xb5\x2f\xfd", "it is compressed: zstd -dc FILE | kvcli load"),
     (0, b"\xfd7zXZ", "it is compressed: xz -dc FILE | kvcli load"),
     (0, b"PK\x03\x04", "it is a zip archive: unpack it"),
@@ -120,9 +122,19 @@ fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
         return Ok(Format::Backup);
     }
     let text = unmarked(sample);
-    // Lines may have any bytes, so other data can pass for one line by accident, but hardly for
-    // all.
+    let foreign = FOREIGN
+        .iter()
+        .find(|(at, magic, _)| text.get(*at..).is_some_and(|there| there.starts_with(magic)));
+    // Lines may have any bytes, so other data can pass for some lines by accident, but hardly for a
+    // whole file. Of a large file only the start is known, so its signature counts for more.
     let is_cut = sample.len() as u64 == SAMPLE_LEN;
+    if let Some((_, magic, why)) = foreign
+        && is_cut
+        && is_binary(text)
+        && TELLING_LEN_MIN <= magic.len()
+    {
+        return Err((*why).to_owned());
+    }
     let is_pair = |line: &[u8]| match line.strip_suffix(b"\n") {
         Some(line) => lines::parse(line).is_ok(),
         None => is_cut && (line.len() < text.len() || line.contains(&b'\t')),
@@ -154,10 +166,7 @@ fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
         && (args.csv.is_some() || args.redis || args.from_line > 1 || text.contains(&b'\t'))
     {
         Ok(Format::Text)
-    } else if let Some((.., why)) = FOREIGN
-        .iter()
-        .find(|(at, magic, _)| text.get(*at..).is_some_and(|there| there.starts_with(magic)))
-    {
+    } else if let Some((.., why)) = foreign {
         Err((*why).to_owned())
     } else if is_binary(text) && args.csv.is_none() {
         Err("it is binary from offset 0 on, and neither a backup nor complete lines of keys and \
