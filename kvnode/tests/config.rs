@@ -25,20 +25,26 @@ fn shown(args: &[&str], environment: &[(&str, &str)], text: &str) -> String {
 
 #[test]
 fn an_invalid_config_file_is_rejected_with_its_line_number_and_a_working_fix() {
-    // The file, the wrong line, what is said about it, and the corrected file.
+    // The file, the wrong line, what is said about it, and the corrected file. `config check`
+    // looks up the hosts in that one, so they must need no name server.
     let cases = [
         (
-            "\nlisen-client = \"h:1\"",
+            "\nlisen-client = \"localhost:1\"",
             2,
             "unknown setting lisen-client; did you mean listen-client?",
-            "listen-client = \"h:1\"",
+            "listen-client = \"localhost:1\"",
         ),
-        ("listen_client = \"h:1\"", 1, "did you mean listen-client?", "listen-client = \"h:1\""),
         (
-            "[listen]\nclient = \"h:1\"",
+            "listen_client = \"localhost:1\"",
+            1,
+            "did you mean listen-client?",
+            "listen-client = \"localhost:1\"",
+        ),
+        (
+            "[listen]\nclient = \"localhost:1\"",
             2,
             "unknown setting listen.client; did you mean listen-client?",
-            "listen-client = \"h:1\"",
+            "listen-client = \"localhost:1\"",
         ),
         ("zzz = 1", 1, "unknown setting zzz; `kvnode config show` lists all", ""),
         (
@@ -69,10 +75,10 @@ fn an_invalid_config_file_is_rejected_with_its_line_number_and_a_working_fix() {
         ("max-log-entries = \"many\"", 1, "(expected: max-log-entries = N)", "max-log-entries = 9"),
         ("max-data-bytes = \"lots\"", 1, "write 64MiB", "max-data-bytes = \"64MiB\""),
         (
-            "peer = [\"a:1\", \"b\"]",
+            "peer = [\"localhost:1\", \"b\"]",
             1,
             "\"b\" is not an address: the port is missing",
-            "peer = [\"a:1\", \"b:2\"]",
+            "peer = [\"localhost:1\", \"localhost:2\"]",
         ),
         ("log = \"loud\"", 1, "write error, warn, info, debug or trace", "log = \"debug\""),
         ("log-format = \"xml\"", 1, "write text or json", "log-format = \"json\""),
@@ -88,13 +94,13 @@ fn an_invalid_config_file_is_rejected_with_its_line_number_and_a_working_fix() {
             "listen-client = \"0.0.0.0:7117\"",
             1,
             "Set advertise-client to HOST:7117",
-            "listen-client = \"0.0.0.0:7117\"\nadvertise-client = \"h:7117\"\ninsecure = true",
+            "listen-client = \"0.0.0.0:7117\"\nadvertise-client = \"localhost:7117\"\ninsecure = true",
         ),
         (
             "listen-http = \"0.0.0.0:80\"",
             1,
             "Set advertise-http to HOST:80",
-            "listen-http = \"0.0.0.0:80\"\nadvertise-http = \"h:80\"\ninsecure = true",
+            "listen-http = \"0.0.0.0:80\"\nadvertise-http = \"localhost:80\"\ninsecure = true",
         ),
         (
             "tls-cert = \"c\"",
@@ -103,10 +109,10 @@ fn an_invalid_config_file_is_rejected_with_its_line_number_and_a_working_fix() {
             "tls-cert = \"c\"\ntls-key = \"k\"\ntls-ca = \"a\"",
         ),
         (
-            "advertise-peer = \"h:0\"",
+            "advertise-peer = \"localhost:0\"",
             1,
             "others cannot connect to that",
-            "advertise-peer = \"h:1\"",
+            "advertise-peer = \"localhost:1\"",
         ),
     ];
     for (wrong, line, said, corrected) in cases {
@@ -241,6 +247,6 @@ fn config_check_detects_unusable_directories_files_and_addresses() {
     std::os::unix::fs::symlink("missing/audit", &link).unwrap();
     check(&format!("audit-log = '{}'", link.display()), 78, "cannot use");
     check("apply-trace = '/dev/null'", 78, "not a regular file");
-    check("name = 'n2'\ncluster = 'n2=h:1'", 78, "the data of n1, not of n2");
+    check("name = 'n2'\ncluster = 'n2=localhost:1'", 78, "the data of n1, not of n2");
     check("listen-client = '203.0.113.9:1'\ninsecure = true", 78, "cannot listen on");
 }

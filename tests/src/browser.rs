@@ -12,7 +12,9 @@ use crate::{process, programs, wait_for};
 /// Returns a command that runs a headless Chromium in `dir`, where it keeps its files. A shell
 /// reads `args`.
 pub fn chromium(dir: &Path, args: &str) -> Command {
-    let flags = "--headless --no-sandbox --disable-gpu --disable-dev-shm-usage";
+    // By itself, Chromium contacts servers for updates and accounts. So no name may resolve.
+    let flags = "--headless --no-sandbox --disable-gpu --disable-dev-shm-usage --no-proxy-server \
+                 --host-resolver-rules='MAP * ~NOTFOUND, EXCLUDE 127.*'";
     let mut shell = programs::command("sh");
     shell.args(["-c", &format!("exec chromium {flags} --user-data-dir=profile {args}")]);
     // Chromium puts a socket into TMPDIR, and aborts if its path has more than 107 bytes.

@@ -1,14 +1,21 @@
 //! The programs under test. Cargo builds only those of a test's own package, so each test program
 //! asks it once for the others.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
-pub use launcher::command;
-
 static NODE_AND_CLIENT: LazyLock<PathBuf> =
     LazyLock::new(|| given_or_built(&["--bin=kvnode", "--bin=kvcli"]));
+
+/// Returns a command for `program` that ignores the user's settings for kvraft, and the user's HTTP
+/// proxy, which would carry requests for loopback to another machine.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = launcher::command(program);
+    command.env("no_proxy", "*").env("NO_PROXY", "*");
+    command
+}
 
 /// Returns the path of the `kvnode` under test.
 ///

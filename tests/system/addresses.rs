@@ -14,6 +14,10 @@ fn run_isolated(script: &str) -> CommandOutput {
         ip link set lo up
         hostname here
         touch hosts; mount --bind hosts /etc/hosts
+        # The sockets of nscd and systemd-resolved would take lookups out of the namespace.
+        for daemon in /run/nscd /run/systemd/resolve; do
+            [ ! -d $daemon ] || mount -t tmpfs hidden $daemon
+        done
     "#;
     let dir = unique::directory();
     let mut command = programs::command("timeout");

@@ -73,9 +73,7 @@ fn a_client_falls_back_if_a_firewall_drops_packets_to_its_first_endpoint() {
 fn a_client_falls_back_if_its_first_endpoint_refuses_or_cannot_be_routed_or_resolved() {
     let cluster = Cluster::start(3);
     let refusing = format!("{}:{}", unique::loopback(), unique::CLIENT_PORT);
-    // The second address is reserved for documentation: no host has it, and there may be no reply
-    // at all.
-    for first in [refusing.as_str(), "192.0.2.1:7117", "no-such-host.invalid:7117"] {
+    for first in [&refusing, host::UNROUTABLE, host::UNRESOLVABLE] {
         expect_fallback(&cluster, first, 0);
     }
 }
@@ -106,10 +104,10 @@ fn a_client_can_read_and_write_with_any_node_as_its_only_endpoint() {
 fn every_unreachable_endpoint_is_named_with_a_reason() {
     let endpoints: Vec<String> =
         (0..2).map(|_| format!("{}:{}", unique::loopback(), unique::CLIENT_PORT)).collect();
-    let all = format!("{},{},no-such-host.invalid:7117", endpoints[0], endpoints[1]);
+    let all = format!("{},{},{}", endpoints[0], endpoints[1], host::UNRESOLVABLE);
     for command in [&["put", "k", "v"][..], &["get", "k"], &["status"]] {
         let options = ["--endpoints", &all, "--timeout", "1s"];
-        let named = [&endpoints[0], &endpoints[1], "no-such-host.invalid", "refused"];
+        let named = [&endpoints[0], &endpoints[1], host::UNRESOLVABLE, "refused"];
         let ran = CommandOutput::until(3, &named, &[], || {
             CommandOutput::kvcli(options.iter().chain(command))
         });

@@ -56,6 +56,8 @@ fn chromium(dir: &Path, page: &str) -> Command {
     let mut chromium = Command::new("chromium");
     // Its sandbox refuses to run as root, and the pages are our own.
     chromium.args(["--headless", "--no-sandbox", "--disable-gpu", "--log-level=3"]);
+    // By itself, Chromium contacts servers for updates and accounts.
+    chromium.args(["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND"]);
     chromium.arg(format!("--user-data-dir={}", dir.join("profile").display()));
     chromium.arg(format!("file://{}/{page}", dir.display()));
     chromium

@@ -21,7 +21,7 @@ fn a_put_succeeds_if_only_the_second_endpoint_serves() {
     let garbage = Fake::new(Behaviour::Garbage);
     let refusing = free_address().to_string();
     for first in [
-        "no-such-host.invalid",
+        tests::host::UNRESOLVABLE,
         &refusing,
         &silent.address,
         &follower.address,

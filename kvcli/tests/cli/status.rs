@@ -95,9 +95,10 @@ fn status_reports_forming_until_all_first_members_have_started() {
 
 #[test]
 fn status_exits_3_if_no_node_is_reachable() {
-    let ran = run(["--endpoints", "127.0.0.1:1,no-such-host.invalid", "status"]).expect(3);
+    let unknown = tests::host::UNRESOLVABLE;
+    let ran = run(["--endpoints", &format!("127.0.0.1:1,{unknown}"), "status"]).expect(3);
     assert!(ran.stderr.contains("127.0.0.1:1: connection refused"), "{ran:?}");
-    assert!(ran.stderr.contains("no-such-host.invalid:7117: "), "{ran:?}");
+    assert!(ran.stderr.contains(&format!("{unknown}:7117: ")), "{ran:?}");
     let ran = run(["--endpoints", "127.0.0.1:1", "status", "-o", "json"]).expect(3);
     assert_eq!((verdict(&ran).as_str(), ran.error()["code"].as_u64()), ("unreachable", Some(3)));
 }

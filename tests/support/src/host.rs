@@ -16,6 +16,11 @@ pub use facilities::{missing_packages, unmet_need};
 pub const NOTES: &str = "KVRAFT_NOTES";
 /// The prefix of the line that reports a skipped test.
 pub const SKIPPED: &str = "skipped: ";
+/// A host whose lookup fails without a query to a name server, because no interface has that name.
+pub const UNRESOLVABLE: &str = "[fe80::1%no-such]";
+/// A host that is not loopback, and to which there is no route. It is bound to the loopback
+/// interface, so no packet for it can leave this machine.
+pub const UNROUTABLE: &str = "[fe80::1%lo]";
 
 /// Returns whether the test `name` must be skipped because `facility` does not work here. If so, it
 /// prints the test's name and what the machine lacks.
