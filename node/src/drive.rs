@@ -124,7 +124,7 @@ impl Node {
             {
                 outbox.send(*to, &Message::InstallSnapshot { term, last_included }, &[]);
             } else if let Message::Heartbeat { .. } = message {
-                let times_ms = [self.replica.clock.now_ms(), self.replica.wall_ms()];
+                let times_ms = [self.replica.clock.now_ms(), self.replica.logged_wall_ms()];
                 outbox.send(*to, message, times_ms.map(u64::to_le_bytes).as_flattened());
             } else {
                 outbox.send(*to, message, &[]);

@@ -91,10 +91,9 @@ impl Node {
             && (term, Some(from)) == (self.raft().term(), self.leader())
         {
             self.requests.staleness.heard(commit_index, self.replica.clock.now_us);
-            // The second number is the leader's wall clock. It is still sent, because version 0.4.0
-            // ignores a heartbeat's time without it.
-            if is_heartbeat && let (&[time_ms, _], []) = entries.as_chunks() {
+            if is_heartbeat && let (&[time_ms, wall_ms], []) = entries.as_chunks() {
                 self.replica.follow_clock(u64::from_le_bytes(time_ms));
+                self.replica.follow_wall_clock(u64::from_le_bytes(wall_ms));
             }
         }
         Ok(())

@@ -58,6 +58,12 @@ impl Replay {
         self.state.content_digest()
     }
 
+    /// Returns how far the wall clock at the log index `position` was ahead of the clock at the
+    /// last applied entry, by the jumps that the leaders have logged.
+    pub fn clock_ahead_ms(&self, position: Index) -> i64 {
+        self.state.keyspace.history.clocks.ahead_ms(position)
+    }
+
     /// Applies the next log entry. `entry` is its encoded header, followed by its payload.
     ///
     /// # Errors

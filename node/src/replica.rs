@@ -5,6 +5,7 @@
 pub(crate) mod announcements; // disk ids and addresses that members announce
 mod bookkeeping; // the syncs that belong to no save
 pub(crate) mod clock; // cluster time
+mod clock_notes; // logs the jumps of the wall clock
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
@@ -23,6 +24,7 @@ mod wall_clock; // the time that a majority agrees with
 use announcements::{AnnouncedDisk, Announcements, last_start};
 use bookkeeping::Bookkeeping;
 use clock::ClusterClock;
+use clock_notes::BootTimes;
 use data::{Recovered, Store, StoreError};
 use digests::Digests;
 use disk_space::Space;
@@ -60,6 +62,7 @@ pub struct Replica {
     pub(crate) store: Store,
     pub(crate) clock: ClusterClock,
     pub(crate) wall_clock: WallClock,
+    boot_times: BootTimes,
     pub(crate) announcements: Announcements,
     pub(crate) digests: Digests,
     pub(crate) timing: Timing,
@@ -144,6 +147,7 @@ impl Replica {
             store,
             clock: ClusterClock::at_start(last_entry_ms, now_us),
             wall_clock: WallClock::default(),
+            boot_times: BootTimes::default(),
             digests: Digests::default(),
             timing: Timing::default(),
             repairs: Repairs::default(),

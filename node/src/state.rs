@@ -214,6 +214,10 @@ impl State {
                     Change::Nothing
                 }
                 Command::Expire => Change::Nothing,
+                Command::Clock(note) => {
+                    self.keyspace.history.note_clock(note, index);
+                    Change::Nothing
+                }
                 Command::EndCaches { tokens } => {
                     for token in tokens {
                         self.keyspace.end_cache(token);
@@ -250,6 +254,7 @@ impl State {
             header.kind == EntryKind::Command && write.is_some_and(|(.., op)| op.may_change_keys())
         };
         self.keyspace.separates_expiries = wire::LEVEL_0_4 <= self.level.level;
+        self.keyspace.keeps_time_left = wire::LEVEL_0_5 <= self.level.level;
         let is_due = self.keyspace.leases.has_expired(header.time_ms);
         if !is_due || self.keyspace.separates_expiries && may_change_keys() {
             self.keyspace.begin_without_expiry(index, header.time_ms);

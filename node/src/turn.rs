@@ -4,6 +4,15 @@
 use crate::error::NodeError;
 use crate::node::Node;
 
+/// The time since a machine has booted. Unlike the monotonic time of a process, it includes the
+/// time in which the machine was suspended, and goes on when the process restarts.
+#[derive(Clone, Copy, Debug)]
+pub struct Uptime {
+    /// The id of this boot, if the system tells it.
+    pub boot_id: Option<u64>,
+    pub us: u64,
+}
+
 /// The surroundings of a node during a turn: sockets and a clock in the server, or events in the
 /// simulator.
 pub trait Environment {
@@ -14,6 +23,8 @@ pub trait Environment {
     fn now_us(&self) -> u64;
     /// Returns the wall-clock time since 1970, read at the same moment as `now_us`.
     fn wall_us(&self) -> u64;
+    /// Returns the machine's uptime, read at the same moment as `now_us`.
+    fn uptime(&self) -> Uptime;
     /// Ticks that have passed since the last call.
     fn take_ticks(&mut self) -> u32;
     /// Passes the messages of peers to the node.
@@ -45,8 +56,11 @@ pub trait Environment {
 /// stop.
 pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     let began_us = environment.now_us();
-    read_wall_clock(environment);
-    environment.node().pass_time(began_us);
+    let wall_ms = read_wall_clock(environment);
+    let uptime = environment.uptime();
+    let node = environment.node();
+    node.pass_time(began_us);
+    node.replica.note_clock(wall_ms, uptime, &node.state);
     // Peers first: their messages and the ticks decide who leads, however busy the clients are.
     environment.read_peers();
     let ticks = environment.take_ticks();
@@ -88,11 +102,11 @@ pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> 
     Ok(())
 }
 
-fn read_wall_clock(environment: &mut impl Environment) {
+fn read_wall_clock(environment: &mut impl Environment) -> u64 {
     let wall_us = environment.wall_us();
     let now_us = environment.now_us();
     let node = environment.node();
-    node.replica.read_wall_clock(wall_us, now_us, &node.state);
+    node.replica.read_wall_clock(wall_us, now_us, &node.state)
 }
 
 fn drive_and_send(environment: &mut impl Environment) -> Result<(), NodeError> {

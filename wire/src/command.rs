@@ -1,6 +1,7 @@
 //! The payloads of log entries. A client's write is copied from its request into every log. The
 //! leader may add its author.
 
+pub(crate) mod clock; // notes about the wall clock
 pub mod decoded_op; // an operation with its transaction, decoded once
 pub mod history; // compaction, and the size of the history
 pub(crate) mod key; // the limits of keys, and ranges of them
@@ -102,6 +103,8 @@ encoded! {
             /// The history size that the members' memory and disks allow from now on.
             budget: history::HistoryBudget,
         } = 8,
+        /// Records a jump of the wall clock, or the beginning or end of a dispute about it. Level 7.
+        Clock(clock::ClockNote) = 12,
     }
 
     /// Identifies a write, which takes effect once, however often it is sent.

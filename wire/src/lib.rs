@@ -59,6 +59,7 @@ pub use client::{
     decode_request, encode_reply, encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
+pub use command::clock::{BootTime, ClockNote, ClockPeriod, OpenPeriod};
 pub use command::decoded_op::DecodedOp;
 pub use command::history::{HistoryBudget, HistoryLimit, HistoryOp};
 pub use command::key::{prefix_end, prefixes_of};

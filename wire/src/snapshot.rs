@@ -20,6 +20,8 @@
 //! |   13 | a `SavedChange`                     | by branch and offset; then the recent ones |
 //! |   14 | a `SavedRetention`                       | one, unless the budget is 0 |
 //! |   15 | a `SavedBranch`                     | by prefix          |
+//! |   23 | the time left (8 bytes) and a `SavedChange` | as those of type 13; level 7 |
+//! |   24 | a `SavedClocks`                     | one at most, after type 11; level 7 |
 //!
 //! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys,
 //! then the history. The head has the numbers of sessions and keys and the digest of the state, so
@@ -64,6 +66,8 @@ mod record_type {
     pub(super) const CHANGE: u8 = 13;
     pub(super) const RETENTION: u8 = 14;
     pub(super) const BRANCH: u8 = 15;
+    pub(super) const LEASED_CHANGE: u8 = 23;
+    pub(super) const CLOCKS: u8 = 24;
 }
 
 encoded! {
@@ -198,6 +202,19 @@ encoded! {
         pub age_ms: Option<u64> as Trailing<Option<u64>>,
     }
 
+    /// What the leaders have logged about the wall clock.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct SavedClocks {
+        /// The boot time in the last note of an agreed time.
+        pub boot: Option<crate::BootTime>,
+        /// The period since the last jump of the clock.
+        pub present: crate::OpenPeriod,
+        /// The period since the members' clocks began to disagree, while they still do.
+        pub dispute: Option<crate::OpenPeriod>,
+        /// The periods that have ended, the oldest first.
+        pub periods: Vec<crate::ClockPeriod> as crate::codec::Many,
+    }
+
     /// A log position with its wall time.
     #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct Dated {
@@ -325,8 +342,11 @@ pub enum Record<'a> {
     Kept(SavedRetention),
     /// A node of the tree in which the key history groups its older changes by key prefix.
     Branch(SavedBranch<'a>),
-    /// One change of a key in the key history.
-    Change(SavedChange<'a>),
+    /// One change of a key in the key history, with the milliseconds that the lease of the replaced
+    /// record had left, if they are known.
+    Change(Option<u64>, SavedChange<'a>),
+    /// What the leaders have logged about the wall clock.
+    Clocks(SavedClocks),
 }
 
 fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
@@ -425,9 +445,23 @@ impl SavedBranch<'_> {
 }
 
 impl SavedChange<'_> {
-    /// Appends the change to `out` as a snapshot record.
+    /// Appends the change to `out` as a snapshot record. `left_ms` is the time that the lease of
+    /// the replaced record had left.
+    pub fn encode(&self, left_ms: Option<u64>, out: &mut Vec<u8>) {
+        let code = if left_ms.is_some() { record_type::LEASED_CHANGE } else { record_type::CHANGE };
+        encode_record(out, code, |out| {
+            if let Some(left_ms) = &left_ms {
+                u64::write(left_ms, out);
+            }
+            SavedChange::write(self, out);
+        });
+    }
+}
+
+impl SavedClocks {
+    /// Appends the record of the wall clock to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::CHANGE, |out| SavedChange::write(self, out));
+        encode_record(out, record_type::CLOCKS, |out| SavedClocks::write(self, out));
     }
 }
 
@@ -495,7 +529,13 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             Record::Key(lease, SavedKey { generation, ..SavedKey::read(&mut reader, "key")? })
         }
         record_type::HISTORY => Record::History(decode(body)?),
-        record_type::CHANGE => Record::Change(decode(body)?),
+        record_type::CHANGE => Record::Change(None, decode(body)?),
+        record_type::LEASED_CHANGE => {
+            let mut reader = Reader::new(body);
+            let left_ms = u64::read(&mut reader, "time left")?;
+            Record::Change(Some(left_ms), SavedChange::read(&mut reader, "change")?)
+        }
+        record_type::CLOCKS => Record::Clocks(decode(body)?),
         record_type::RETENTION => Record::Kept(decode(body)?),
         record_type::BRANCH => Record::Branch(decode(body)?),
         record_type::LEASED_KEY => {
@@ -562,7 +602,8 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let mut header = Reader::new(bytes);
     let code = header.u8("record type")?;
     let len = u32::read(&mut header, "record length")? as usize;
-    if !(record_type::HEAD..=record_type::BRANCH).contains(&code) {
+    if !matches!(code, record_type::HEAD..=record_type::BRANCH | record_type::LEASED_CHANGE..=record_type::CLOCKS)
+    {
         return Err(unknown_type(code));
     }
     if len > RECORD_LEN_MAX {
@@ -893,33 +934,34 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn any_bytes_are_decoded_or_refused_without_a_panic(
-            bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
-        ) {
-            let _ = decode_record(&bytes);
-            let mut framed = vec![code];
-            framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
-            framed.extend_from_slice(&bytes);
-            if let Ok(Some((record, len))) = decode_record(&framed) {
-                let mut again = Vec::new();
-                match record {
-                    Record::Head(head) => head.encode(&mut again),
-                    Record::Session(user, session) => session.encode(&user, &mut again),
-                    Record::Horizon(horizon) => horizon.encode(&mut again),
-                    Record::History(history) => history.encode(&mut again),
-                    Record::Kept(kept) => kept.encode(&mut again),
-                    Record::Branch(branch) => branch.encode(&mut again),
-                    Record::Change(change) => change.encode(&mut again),
-                    Record::Key(lease, key) => key.encode(lease, &mut again),
-                    Record::Lease(lease) => lease.encode(&mut again),
-                    Record::Claim(claim) => claim.encode(&mut again),
-                    Record::User(user) => user.encode(&mut again),
+            #[test]
+            fn any_bytes_are_decoded_or_refused_without_a_panic(
+                bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
+            ) {
+                let _ = decode_record(&bytes);
+                let mut framed = vec![code];
+                framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
+                framed.extend_from_slice(&bytes);
+                if let Ok(Some((record, len))) = decode_record(&framed) {
+                    let mut again = Vec::new();
+                    match record {
+                        Record::Head(head) => head.encode(&mut again),
+                        Record::Session(user, session) => session.encode(&user, &mut again),
+                        Record::Horizon(horizon) => horizon.encode(&mut again),
+                        Record::History(history) => history.encode(&mut again),
+                        Record::Kept(kept) => kept.encode(&mut again),
+                        Record::Branch(branch) => branch.encode(&mut again),
+                        Record::Change(left_ms, change) => change.encode(left_ms, &mut again),
+    Record::Clocks(clocks) => clocks.encode(&mut again),
+                        Record::Key(lease, key) => key.encode(lease, &mut again),
+                        Record::Lease(lease) => lease.encode(&mut again),
+                        Record::Claim(claim) => claim.encode(&mut again),
+                        Record::User(user) => user.encode(&mut again),
+                    }
+                    // An announced address that equals the initial one may be included. Everything
+                    // else has only one encoding.
+                    prop_assert!(again == framed[..len] || code == 1);
                 }
-                // An announced address that equals the initial one may be included. Everything
-                // else has only one encoding.
-                prop_assert!(again == framed[..len] || code == 1);
             }
         }
-    }
 }

@@ -414,6 +414,12 @@ impl Cluster {
         process::pause(&mut self.world, node, now_us + 1000 * ms);
     }
 
+    /// Gives an id to a machine's boot, so that later processes can compare their uptime with that
+    /// of earlier ones.
+    pub fn set_boot_id(&mut self, node: usize, id: u64) {
+        self.world.hosts[node].clock.boot_id = Some(id);
+    }
+
     /// Sets the wall clock of a machine `offset_ms` ahead of the virtual time.
     pub fn set_wall_offset_ms(&mut self, node: usize, offset_ms: u64) {
         self.world.hosts[node].clock.wall_offset_us = 1000 * offset_ms;

@@ -304,6 +304,7 @@ impl Script {
                             Command::Announce(_)
                             | Command::SetLevel(_)
                             | Command::Expire
+                            | Command::Clock(_)
                             | Command::TrimHistory { .. }
                             | Command::WriteBy { .. }
                             | Command::EndCaches { .. }

@@ -238,7 +238,10 @@ impl<W: Write> Printer<W> {
                     lost.unwrap_or_default()
                 ))
             }
-            snapshot::Record::Change(change) => {
+            snapshot::Record::Clocks(clocks) => {
+                self.line(format!("    {} earlier periods of the wall clock", clocks.periods.len()))
+            }
+            snapshot::Record::Change(_, change) => {
                 let old = change
                     .old
                     .map_or("nothing".to_owned(), |old| format!("version {}", old.version));
@@ -400,6 +403,8 @@ fn command(command: &Command<'_>) -> String {
             "trim the history; memory allows {} bytes, disks {}, free space {}",
             budget.memory_bytes, budget.disk_bytes, budget.free_space_bytes
         ),
+        Command::Clock(note) if note.is_disputed => "the clocks disagree".to_owned(),
+        Command::Clock(note) => format!("the clocks agree, after a jump of {} ms", note.jump_ms),
         Command::Expire => "leases that are due end".to_owned(),
         Command::EndCaches { tokens } => {
             format!(

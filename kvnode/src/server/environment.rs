@@ -1,10 +1,12 @@
 //! The steps of a turn on real sockets, and the time that each takes.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use mio::Events;
 use nix::sys::signal::Signal;
-use node::turn::{Environment, finish_work, turn};
+use nix::time::{ClockId, clock_gettime};
+use node::turn::{Environment, Uptime, finish_work, turn};
 use node::{Node, NodeError};
 
 use super::Server;
@@ -12,6 +14,14 @@ use super::connection::ListenerKind;
 use super::limits::{GAP_PASSES_MAX, POLL_AGAIN_AFTER};
 use super::slow_turns::{Step, Turn};
 use crate::exit::Failure;
+
+/// The first half of the kernel's random id of this boot. Our systemd unit hides that file, and
+/// passes the id in a variable instead.
+static BOOT_ID: LazyLock<Option<u64>> = LazyLock::new(|| {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    let id = id.or_else(|_| std::env::var("BOOT_ID")).ok()?;
+    u64::from_str_radix(id.replace('-', "").get(..16)?, 16).ok()
+});
 
 impl Server {
     /// Waits for events, then runs one event-loop turn. Returns the signal that stops the node, if
@@ -67,6 +77,12 @@ impl Environment for Sockets<'_> {
     fn wall_us(&self) -> u64 {
         let wall = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         u64::try_from(wall.saturating_sub(self.now.elapsed()).as_micros()).unwrap_or(0)
+    }
+
+    fn uptime(&self) -> Uptime {
+        let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("every Linux has this clock");
+        let uptime = Duration::from(uptime).saturating_sub(self.now.elapsed());
+        Uptime { boot_id: *BOOT_ID, us: u64::try_from(uptime.as_micros()).unwrap_or(0) }
     }
 
     fn take_ticks(&mut self) -> u32 {

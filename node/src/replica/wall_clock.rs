@@ -81,8 +81,8 @@ impl WallClock {
 
 impl Replica {
     /// Takes a reading of this node's wall clock, and compares it with the other clocks. So a jump
-    /// is noticed before it ends up in the timestamp of an entry.
-    pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64, state: &State) {
+    /// is noticed before it ends up in the timestamp of an entry. Returns the chosen time.
+    pub(crate) fn read_wall_clock(&mut self, wall_us: u64, now_us: u64, state: &State) -> u64 {
         let own = Reading { wall_ms: wall_us / 1000, received_us: now_us, delay_ms: 0 };
         self.wall_clock.offset_us = wall_us.wrapping_sub(now_us);
         self.wall_clock.readings.insert(self.id(), own);
@@ -100,6 +100,7 @@ impl Replica {
         self.wall_clock.is_disputed = agreed_ms.is_none();
         self.wall_clock.last_label_ms = state.keyspace.history.wall_ms();
         self.wall_clock.ahead_ms = own.wall_ms.wrapping_sub(others_ms).cast_signed();
+        chosen_ms
     }
 
     /// The time of this node's own clock.
@@ -112,6 +113,13 @@ impl Replica {
     /// guess could go unnoticed.
     pub(super) fn label_ms(&self) -> u64 {
         if self.wall_clock.is_disputed { self.wall_clock.last_label_ms } else { self.wall_ms() }
+    }
+
+    /// Returns whether there are other voters, but this node knows none of their clocks.
+    pub(crate) fn lacks_other_clocks(&self) -> bool {
+        let voters = &self.raft.membership().voters;
+        let mut others = voters.iter().filter(|voter| **voter != self.id()).peekable();
+        others.peek().is_some() && others.all(|voter| !self.wall_clock.readings.contains_key(voter))
     }
 
     /// Returns how far the timestamp of the last change of a key is in the future, or 0 if it is

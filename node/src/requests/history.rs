@@ -72,6 +72,7 @@ impl Node {
     ) -> Reply {
         let keyspace = &self.state.keyspace;
         let applied = self.state.last_applied().index;
+        let is_level_7 = wire::LEVEL_0_5 <= self.state.level.level;
         let at_time = |wall_ms| self.position_at(KeyRange::of(read), wall_ms);
         // The clock of an earlier leader may have been a little ahead.
         let now_ms = self.wall_ms().min(self.replica.wall_ms().saturating_add(CLOCK_TOLERANCE_MS));
@@ -80,7 +81,9 @@ impl Node {
                 At::Now => Some(applied),
                 At::Position(position) if applied.0 < position => return Ok(FUTURE),
                 At::Position(position) => Some(Index(position)),
-                At::AgeMs(_) | At::WallMs(_) if self.replica.wall_clock.is_disputed => None,
+                At::AgeMs(_) | At::WallMs(_) if self.doubts_the_time() => None,
+                // An age counts back from the present, for which this node has no witness.
+                At::AgeMs(_) if is_level_7 && self.replica.lacks_other_clocks() => None,
                 At::AgeMs(age_ms) => at_time(now_ms.saturating_sub(age_ms))?,
                 At::WallMs(wall_ms) if now_ms < wall_ms.saturating_sub(CLOCK_SKEW_MS_MAX) => {
                     return Ok(FUTURE);
@@ -90,9 +93,18 @@ impl Node {
             let Some(position) = position else {
                 return Ok(Reply::Rejected { reason: RejectedReason::UnreliableTime });
             };
-            let page = keyspace.read_at(read, position, allowance)?;
+            let mut page = keyspace.read_at(read, position, allowance)?;
+            if is_level_7 {
+                keyspace.add_time_left(&mut page, self.replica.clock.now_ms());
+            }
             Ok(Reply::Range(RangePage { revision: self.revision(), age_ms, ..page }))
         })
+    }
+
+    /// Returns whether no question by time can be answered now, because the clocks disagree or
+    /// have just jumped.
+    fn doubts_the_time(&self) -> bool {
+        self.replica.wall_clock.is_disputed || self.replica.has_unrecorded_doubt(&self.state)
     }
 
     /// Returns the log position that shows these keys as they were at `wall_ms`, or `None` if the
@@ -101,7 +113,10 @@ impl Node {
         let keyspace = &self.state.keyspace;
         let position = keyspace.position_at(range, wall_ms)?;
         let now = Present { time_ms: self.replica.clock.now_ms(), wall_ms: self.replica.wall_ms() };
-        Ok((!keyspace.history.is_mislabelled(range, position, wall_ms, now)).then_some(position))
+        let error_ms = keyspace.history.clocks.error_ms(wall_ms);
+        let is_certain = !keyspace.history.is_mislabelled(range, position, wall_ms, now)
+            && (error_ms == 0 || keyspace.is_unchanged_around(range, wall_ms, error_ms));
+        Ok(is_certain.then_some(position))
     }
 
     /// Makes the reply to a transaction that has taken effect, with the results of its read steps.

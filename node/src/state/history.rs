@@ -14,6 +14,7 @@
 
 mod branch; // the older changes, by prefix
 pub(crate) mod change; // one change, and the order of changes
+pub(crate) mod clock_record; // the jumps of the wall clock
 mod index; // finds the changes of a key
 pub(crate) mod labels; // finds wall times that are wrong
 mod queue; // changes in the order of the log
@@ -24,13 +25,14 @@ mod tests;
 use std::rc::Rc;
 
 use branch::{BATCH_BYTES_MAX, BRANCH_BYTES, Branch};
-use change::{Change, Moment, Stamp};
+use change::{Change, Moment, Stamp, TimeLeft};
+use clock_record::ClockRecord;
 use index::KeyIndex;
 use itertools::Itertools as _;
 use queue::Queue;
 use raft::Index;
 use wire::snapshot::{Dated, SavedHistory, SavedRetention};
-use wire::{ChangeKind, HistoryBudget, HistoryLimit, HistoryStatus};
+use wire::{ChangeKind, ClockNote, HistoryBudget, HistoryLimit, HistoryStatus};
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
@@ -64,6 +66,8 @@ pub(crate) struct History {
     recent: Queue,
     older: Branch,
     index: KeyIndex,
+    /// The jumps of the wall clock. All nodes agree on them, even if the changes are not replicated.
+    pub(crate) clocks: ClockRecord,
     /// The wall time of the entry that is being applied.
     entry_wall_ms: u64,
     pub(super) bounds: Bounds,
@@ -82,6 +86,7 @@ impl Default for History {
             recent: Queue::default(),
             older: Branch::of_prefix(b"", None),
             index: KeyIndex::default(),
+            clocks: ClockRecord::default(),
             entry_wall_ms: 0,
             bounds: Bounds::default(),
         }
@@ -148,7 +153,8 @@ impl History {
         let SavedHistory { budget, revision, compacted, added_bytes, age_ms } = self.head;
         let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
         let changes = self.is_replicated().then_some(self.index.digest);
-        head.chain(age_ms).chain(numbers).chain(changes).fold(0, |sum, number| mix(sum ^ number))
+        let all = head.chain(age_ms).chain(numbers).chain(changes).chain(self.clocks.digest());
+        all.fold(0, |sum, number| mix(sum ^ number))
     }
 
     pub(crate) fn status(&self, wall_ms: u64) -> HistoryStatus {
@@ -231,7 +237,8 @@ impl History {
         if bytes > 0 && !self.is_replicated() {
             // Nodes have kept different changes so far, but agree on when the last one was.
             let wall_ms = self.entry_wall_ms;
-            *self = self.restarted(self.revision().min(position));
+            let clocks = std::mem::take(&mut self.clocks);
+            *self = History { clocks, ..self.restarted(self.revision().min(position)) };
             self.begin_entry(wall_ms);
         }
         if bytes == 0 {
@@ -252,6 +259,7 @@ impl History {
             // No time needs to stay in order, so a clock that was ahead can be forgotten.
             wall_ms = wall_ms.min(self.entry_wall_ms);
             self.retention.wall_ms = wall_ms;
+            self.clocks.forget_after(self.entry_wall_ms);
         }
         self.retention.start = Dated { position: last.max(self.retention.start.position), wall_ms };
         Ok(())
@@ -271,13 +279,21 @@ impl History {
         }
     }
 
+    /// Applies a leader's note about the wall clock, from the entry at `position`.
+    pub(super) fn note_clock(&mut self, note: ClockNote, position: Index) {
+        let at = Dated { position, wall_ms: self.entry_wall_ms };
+        self.clocks.apply(note, at, self.head.revision);
+    }
+
     /// Records a change of a key, and drops only as many old changes as the new one displaces.
+    /// `left` is the time that the lease of the `old` record has left.
     pub(crate) fn push(
         &mut self,
         now: Moment,
         kind: ChangeKind,
         key: &[u8],
         old: Option<Slot<&[u8]>>,
+        left: TimeLeft,
     ) {
         self.retention.wall_ms = self.retention.wall_ms.max(self.entry_wall_ms);
         let change =
@@ -287,7 +303,7 @@ impl History {
         let limit = self.limit_bytes();
         let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
         let bytes_max = self.bytes().max(limit);
-        let change = Rc::new(change);
+        let change = Rc::new(Change { left, ..change });
         self.index.add(&change);
         self.recent.push(change);
         while self.recent.bytes() > recent_max {

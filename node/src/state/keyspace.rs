@@ -26,7 +26,7 @@ use wire::{
 use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::history::History;
-use crate::state::history::change::Moment;
+use crate::state::history::change::{Moment, TimeLeft};
 use crate::state::leases::{LeaseKind, Leases};
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::map::Map;
@@ -47,6 +47,9 @@ pub(crate) struct Keyspace {
     /// keys, and an entry exceeds `ENDED_PER_ENTRY_MAX` only if all its expired keys belong to one
     /// lease. It is set at the start of each entry.
     pub(super) separates_expiries: bool,
+    /// Whether the history keeps the time that the lease of a replaced record had left, as it does
+    /// from level 7 on. It is set at the start of each entry.
+    pub(super) keeps_time_left: bool,
     /// The number of keys that the entry's command has deleted so far.
     deleted: u64,
     /// The deletions of keys, leases or old changes that the log entry being applied has yet to
@@ -612,7 +615,10 @@ impl Keyspace {
                     self.slots_digest.wrapping_sub(old.digest(key_sums, old.value.len()));
                 self.data_bytes -= counted_bytes(key, old.value.len());
             }
-            self.leases.move_key(key, old.and_then(|old| old.lease), lease);
+            let old_lease = old.and_then(|old| old.lease);
+            let left =
+                time_left(&self.leases, old_lease.filter(|_| self.keeps_time_left), self.now);
+            self.leases.move_key(key, old_lease, lease);
             let (kept_len, checksum) = old
                 .filter(|_| kind == ChangeKind::Append)
                 .map_or((0, 0), |old| (old.value.len(), old.checksum));
@@ -623,7 +629,7 @@ impl Keyspace {
                 }
                 None => Generation { created: index, writes: 1 },
             };
-            self.history.push(self.now, kind, key, old);
+            self.history.push(self.now, kind, key, old, left);
             Slot {
                 value: NewValue { kept_len, added },
                 checksum: crc32c_append(checksum, added),
@@ -643,15 +649,24 @@ impl Keyspace {
         self.map.remove(key, |slot| {
             self.work.add(slot.value.len());
             self.views.before_write(key, slot);
+            let left =
+                time_left(&self.leases, slot.lease.filter(|_| self.keeps_time_left), self.now);
             self.leases.move_key(key, slot.lease, None);
             self.slots_digest =
                 self.slots_digest.wrapping_sub(slot.digest(KeySums::of(key), slot.value.len()));
             self.deleted_version_max = self.deleted_version_max.max(slot.version);
             self.data_bytes -= counted_bytes(key, slot.value.len());
             self.deleted += u64::from(kind == ChangeKind::Delete);
-            self.history.push(self.now, kind, key, Some(slot));
+            self.history.push(self.now, kind, key, Some(slot), left);
         })
     }
+}
+
+/// Returns the time that a key's lease has left. Call it before the key leaves the lease, which may
+/// end with its last key.
+#[inline]
+fn time_left(leases: &Leases, lease: Option<LeaseId>, now: Moment) -> TimeLeft {
+    lease.map(|lease| leases.time_left(lease, now)).unwrap_or_default()
 }
 
 fn counted_bytes(key: &[u8], value_len: usize) -> u64 {

@@ -11,6 +11,7 @@ use wire::snapshot::SavedLease;
 use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
 use crate::state::hash::{mix, mix_name};
+use crate::state::history::change::{Moment, TimeLeft};
 use crate::state::snapshot::{Table, encoded};
 
 /// The memory that is counted for each lease.
@@ -28,6 +29,16 @@ pub(crate) struct Leases {
     /// Memory of `keys`, in bytes.
     keys_bytes: u64,
     digest: u64,
+    /// The last revocation. It matters only while its entry deletes the lease's keys, so it is no
+    /// part of the replicated state.
+    revoked: Option<Revoked>,
+}
+
+/// A lease that was revoked at the log index `at`, with the time that it had left.
+struct Revoked {
+    lease: LeaseId,
+    at: Index,
+    left_ms: u64,
 }
 
 #[derive(Clone)]
@@ -127,7 +138,17 @@ impl Leases {
     /// Revokes a lease by moving its deadline into the past; the caller deletes its keys. Returns
     /// false if the lease does not exist, or has expired.
     pub(crate) fn revoke(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {
+        let left_ms = self.of_key(id, time_ms).remaining_ms;
+        self.revoked = Some(Revoked { lease: id, at: index, left_ms });
         self.is_alive(id, time_ms) && self.set_deadline(index, id, |_| 0)
+    }
+
+    /// Returns the time that a lease had left when the entry `now` began, even if that entry has
+    /// revoked it.
+    pub(crate) fn time_left(&self, id: LeaseId, now: Moment) -> TimeLeft {
+        let revoked = self.revoked.as_ref().filter(|it| (it.lease, it.at) == (id, now.position));
+        let left_ms = revoked.map_or(self.of_key(id, now.time_ms).remaining_ms, |it| it.left_ms);
+        TimeLeft::new(Some(left_ms))
     }
 
     /// Returns whether the lease exists and is neither expired nor revoked. An expired lease may

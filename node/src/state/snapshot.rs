@@ -247,7 +247,13 @@ impl Loading {
             }
             (Record::Kept(kept), Some(_)) if history.restore_retention(kept) => Ok(()),
             (Record::Branch(branch), Some(_)) if history.restore_branch(&branch) => Ok(()),
-            (Record::Change(change), _) if history.restore_change(&change) => Ok(()),
+            (Record::Change(left_ms, change), _) if history.restore_change(left_ms, &change) => {
+                Ok(())
+            }
+            (Record::Clocks(clocks), Some(_)) => {
+                history.restore_clocks(clocks);
+                Ok(())
+            }
             (Record::Key(lease, saved), _) => self.add_key(&saved, lease),
             _ => Err(SnapshotContentError::Order),
         }

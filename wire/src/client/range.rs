@@ -89,8 +89,9 @@ encoded! {
         pub writes: u64,
         /// The key's lease, if it has one.
         pub lease: Option<LeaseId>,
-        /// Milliseconds until the key's lease expires. Only gets and scans report it, because the
-        /// history does not keep it.
+        /// Milliseconds until the key's lease expires. For a record of the past, it is the time
+        /// that the lease had left when the record was replaced, or `None` if that happened below
+        /// level 7. Watches and transactions do not report it.
         pub remaining_ms: Option<u64>,
     }
 }

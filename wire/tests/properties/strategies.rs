@@ -757,6 +757,13 @@ pub(crate) fn command() -> impl Strategy<Value = Command<'static>> {
         1 => token_hash().prop_map(|token| Command::AddAdmin { token }),
         1 => level().prop_map(Command::SetLevel),
         1 => Just(Command::Expire),
+        1 => any::<(bool, i64, bool, u64, Option<(u64, i64)>)>().prop_map(
+            |(is_disputed, jump_ms, is_measured, last_change_ms, boot)| {
+                let boot = boot.map(|(id, wall_ms)| wire::BootTime { id, wall_ms });
+                let note = wire::ClockNote { is_disputed, jump_ms, is_measured, last_change_ms, boot };
+                Command::Clock(note)
+            }
+        ),
         1 => vec(index(), 0..4).prop_map(|tokens| Command::EndCaches { tokens }),
         1 => budget.prop_map(|budget| Command::TrimHistory { budget }),
     ]

@@ -585,6 +585,7 @@ pub(crate) fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
         Command::Announce(_)
         | Command::SetLevel(_)
         | Command::Expire
+        | Command::Clock(_)
         | Command::TrimHistory { .. }
         | Command::EndCaches { .. }
         | Command::AddAdmin { .. } => None,

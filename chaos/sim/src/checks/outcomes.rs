@@ -69,6 +69,12 @@ pub(crate) fn note_outcome(world: &mut World, call_index: usize) {
         // A read by time may be refused if some wall clock is wrong.
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
             if world.hosts.iter().any(|host| host.clock.wall_us(world.now_us) != world.now_us) => {}
+        // A node that has heard no other clock cannot count an age.
+        Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
+            if matches!(
+                call.request.query(),
+                Some(Query::Range { stale: true, read, .. }) if matches!(read.at, wire::At::AgeMs(_))
+            ) => {}
         // After an outage, the first label of a shortened history looks like that of a wrong clock.
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
             if judge.history_may_be_cut() && judge.ledger.has_lost_a_second(world.now_us) => {}

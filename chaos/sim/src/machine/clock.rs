@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use node::clock::Clock as Ticks;
+use node::turn::Uptime;
 
 /// A machine's clock, which counts monotonic time from the start of its process, at its own rate.
 #[derive(Debug)]
@@ -18,13 +19,24 @@ pub(crate) struct Clock {
     pub(crate) is_held: bool,
     /// By how much a script has set the wall clock forward.
     pub(crate) wall_offset_us: u64,
+    /// The id that a script has given to the machine's boot. Without one, a process cannot tell
+    /// its restart from a reboot.
+    pub(crate) boot_id: Option<u64>,
 }
 
 impl Clock {
     pub(crate) fn new(rate_permille: u64) -> Clock {
         let origin = Instant::now();
         let ticks = Ticks::new(Duration::MAX, origin);
-        Clock { origin, rate_permille, started_us: 0, ticks, is_held: false, wall_offset_us: 0 }
+        Clock {
+            origin,
+            rate_permille,
+            started_us: 0,
+            ticks,
+            is_held: false,
+            wall_offset_us: 0,
+            boot_id: None,
+        }
     }
 
     /// Resets the clock at the start of a process.
@@ -42,6 +54,11 @@ impl Clock {
     /// Returns the machine's wall time, which continues across restarts. The machines drift apart.
     pub(crate) fn wall_us(&self, now_us: u64) -> u64 {
         self.wall_offset_us + now_us * self.rate_permille / 1_000
+    }
+
+    /// Returns the machine's uptime, which continues across restarts.
+    pub(crate) fn uptime(&self, now_us: u64) -> Uptime {
+        Uptime { boot_id: self.boot_id, us: now_us * self.rate_permille / 1_000 }
     }
 
     /// Returns the time on this clock as an `Instant`. Instants of different clocks must not be

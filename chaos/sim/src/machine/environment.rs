@@ -96,6 +96,10 @@ impl Environment for Simulated<'_, '_> {
         self.clock.wall_us(self.now_us)
     }
 
+    fn uptime(&self) -> node::turn::Uptime {
+        self.clock.uptime(self.now_us)
+    }
+
     fn take_ticks(&mut self) -> u32 {
         if matches!(self.kind, TurnKind::AfterSync) {
             return 0;

@@ -73,6 +73,7 @@ impl fmt::Display for ShowRequest<'_> {
                     Command::Announce(_)
                     | Command::SetLevel(_)
                     | Command::Expire
+                    | Command::Clock(_)
                     | Command::TrimHistory { .. }
                     | Command::WriteBy { .. }
                     | Command::EndCaches { .. }

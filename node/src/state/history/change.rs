@@ -1,5 +1,7 @@
 //! One change of a key, and the order of changes.
 
+use std::num::NonZeroU64;
+
 use crc32c::crc32c;
 use raft::Index;
 use wire::ChangeKind;
@@ -33,6 +35,20 @@ impl Stamp {
     }
 }
 
+/// The time that a lease had left, if it is known. It takes no more memory than a number.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct TimeLeft(Option<NonZeroU64>);
+
+impl TimeLeft {
+    pub(crate) fn new(ms: Option<u64>) -> TimeLeft {
+        TimeLeft(ms.map(|ms| NonZeroU64::MIN.saturating_add(ms)))
+    }
+
+    pub(crate) fn ms(self) -> Option<u64> {
+        self.0.map(|plus_one| plus_one.get() - 1)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Change {
     /// The total size of all changes ever made, up to and including this one. It identifies the
@@ -48,6 +64,8 @@ pub(crate) struct Change {
     /// The record that the change replaced, if the key existed. For an append the value is left
     /// empty.
     pub(super) old: Option<Slot<Box<[u8]>>>,
+    /// The time that the lease of the replaced record had left. It is kept from level 7 on.
+    pub(crate) left: TimeLeft,
 }
 
 impl Change {
@@ -70,6 +88,7 @@ impl Change {
             key: key.into(),
             kept_len: u32::try_from(kept.len()).expect("at most VALUE_LEN_MAX"),
             old: old.map(|old| old.with(replaced.into())),
+            left: TimeLeft::default(),
         }
     }
 
@@ -111,6 +130,7 @@ impl Change {
         let key = u64::from(crc32c(&self.key)) << 8 | self.kind as u64;
         [key, self.offset, self.at.position.0, self.at.wall_ms ^ self.time_ms.rotate_left(32)]
             .into_iter()
+            .chain(self.left.ms())
             .fold(old, |digest, part| mix(digest ^ part))
     }
 }

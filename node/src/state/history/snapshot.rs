@@ -3,11 +3,14 @@
 
 use std::rc::Rc;
 
-use wire::snapshot::{SavedBranch, SavedChange, SavedHistory, SavedOldValue, SavedRetention};
+use wire::snapshot::{
+    SavedBranch, SavedChange, SavedClocks, SavedHistory, SavedOldValue, SavedRetention,
+};
 
 use super::History;
 use super::branch::Branch;
-use super::change::Change;
+use super::change::{Change, TimeLeft};
+use super::clock_record::ClockRecord;
 use super::queue::Queue;
 use crate::state::map::slot::Slot;
 
@@ -16,6 +19,7 @@ use crate::state::map::slot::Slot;
 #[derive(Default, Debug)]
 pub(crate) struct HistoryEncoder {
     head: Option<SavedHistory>,
+    clocks: Option<SavedClocks>,
     retention: Option<SavedRetention>,
     current: Queue,
     /// A stack of the branches that remain to be encoded, each with its depth.
@@ -30,7 +34,8 @@ pub(crate) struct HistoryEncoder {
 
 impl HistoryEncoder {
     pub(crate) fn begin(history: &History) -> HistoryEncoder {
-        let head = HistoryEncoder { head: Some(history.head), ..HistoryEncoder::default() };
+        let clocks = history.clocks.saved().cloned();
+        let head = HistoryEncoder { head: Some(history.head), clocks, ..HistoryEncoder::default() };
         if !history.is_replicated() {
             return head;
         }
@@ -54,6 +59,9 @@ impl HistoryEncoder {
         if let Some(head) = self.head.take() {
             head.encode(out);
         }
+        if let Some(clocks) = self.clocks.take() {
+            clocks.encode(out);
+        }
         if let Some(retention) = self.retention.take() {
             retention.encode(out);
         }
@@ -63,7 +71,7 @@ impl HistoryEncoder {
             } else if let Some(change) = self.current.pop() {
                 self.is_corrupt |= !change.is_intact();
                 self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
-                to_saved(&change).encode(out);
+                to_saved(&change).encode(change.left.ms(), out);
             } else if let Some((depth, branch)) = self.branches.pop() {
                 let Branch { prefix, is_key, lost, changes, children, .. } =
                     Rc::unwrap_or_clone(branch);
@@ -95,6 +103,10 @@ impl History {
         self.head = head;
     }
 
+    pub(crate) fn restore_clocks(&mut self, clocks: SavedClocks) {
+        self.clocks = ClockRecord(clocks);
+    }
+
     pub(crate) fn restore_retention(&mut self, retention: SavedRetention) -> bool {
         self.retention = retention;
         self.is_replicated() && self.bytes() == 0
@@ -110,13 +122,15 @@ impl History {
         is_root
     }
 
-    pub(crate) fn restore_change(&mut self, saved: &SavedChange<'_>) -> bool {
+    pub(crate) fn restore_change(&mut self, left_ms: Option<u64>, saved: &SavedChange<'_>) -> bool {
         let SavedChange { offset, at, time_ms, kind, kept_len, key, old } = *saved;
         let old =
             old.map(|SavedOldValue { value, checksum, version, modified, generation, lease }| {
                 Slot { value: value.into(), checksum, version, modified, generation, lease }
             });
-        let change = Rc::new(Change { offset, at, time_ms, kind, key: key.into(), kept_len, old });
+        let key = key.into();
+        let left = TimeLeft::new(left_ms);
+        let change = Rc::new(Change { offset, at, time_ms, kind, key, kept_len, old, left });
         let is_valid = self.is_replicated() && change.is_intact();
         self.index.add(&change);
         if offset <= self.retention.older_offset {

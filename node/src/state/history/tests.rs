@@ -742,3 +742,56 @@ fn several_leases_together_exceed_the_expiry_limit_per_entry_only_at_the_level_o
         assert_eq!(expired, expected, "level {level}");
     }
 }
+
+/// Each entry of the log takes a millisecond of cluster time.
+#[test]
+fn from_level_7_the_history_and_its_snapshot_keep_the_time_that_a_replaced_key_had_left() {
+    for level in [wire::LEVEL_0_4, wire::LEVEL_0_5] {
+        let mut log = Log::new(1 << 20);
+        log.state.level.level = level;
+        let mut grant =
+            |ttl_ms| LeaseId::granted_at(log.write(Op::Lease(LeaseOp::Grant { ttl_ms })).position);
+        let leases = [grant(1_000), grant(2_000), grant(10)];
+        let [renewed, revoked, _] = leases;
+        for (key, lease) in ["a", "b", "c"].into_iter().zip(leases) {
+            log.write(Op::put_leased(key.as_bytes(), b"v", lease.into()));
+        }
+        let then = log.write(Op::put_leased(b"d", b"v", NewLease::Ttl { ttl_ms: 500 })).position;
+        log.write(Op::Lease(LeaseOp::Keep { lease: renewed }));
+        log.put("a", "without a lease");
+        log.write(Op::Lease(LeaseOp::Revoke { lease: revoked }));
+        log.write(Op::delete(b"d"));
+        for _ in 0..10 {
+            log.apply(&Command::Expire);
+        }
+        let content = log.snapshot_content(StateEncoder::begin);
+        for log in [log.loaded(&content), log] {
+            let keyspace = &log.state.keyspace;
+            let mut page = keyspace.read_at(&RangeRead::default(), then, &mut { PLENTY }).unwrap();
+            keyspace.add_time_left(&mut page, log.state.time_ms());
+            let left: Vec<_> = page.records.iter().map(|record| record.remaining_ms).collect();
+            let is_kept = level == wire::LEVEL_0_5;
+            assert_eq!(left, [999, 1_992, 0, 496].map(|ms| is_kept.then_some(ms)));
+        }
+    }
+}
+
+#[test]
+fn the_jumps_of_the_clock_are_in_snapshots_whatever_the_budget_but_in_no_backup() {
+    let mut log = Log::new(1 << 20);
+    log.put("k", "v");
+    log.apply(&Command::Clock(wire::ClockNote {
+        is_disputed: false,
+        jump_ms: 2_000,
+        is_measured: true,
+        last_change_ms: log.wall_ms,
+        boot: None,
+    }));
+    for bytes in [0, 1 << 20] {
+        log.write(Op::History(HistoryOp::SetBudget { bytes }));
+        let content = log.snapshot_content(StateEncoder::begin);
+        assert_eq!(log.loaded(&content).history().clocks.error_ms(1_000), 2_000);
+    }
+    let content = log.snapshot_content(StateEncoder::begin_backup);
+    assert_eq!(log.loaded(&content).history().clocks.error_ms(1_000), 0);
+}

@@ -91,6 +91,33 @@ impl Keyspace {
         Ok(if is_same { compacted } else { position })
     }
 
+    /// Returns whether the keys of `range` are known to be the same at all wall times within
+    /// `error_ms` of `wall_ms`.
+    pub(crate) fn is_unchanged_around(
+        &self,
+        range: KeyRange<'_>,
+        wall_ms: u64,
+        error_ms: u64,
+    ) -> bool {
+        let earliest = self.position_at(range, wall_ms.saturating_sub(error_ms));
+        let latest = self.position_at(range, wall_ms.saturating_add(error_ms));
+        let (Ok(earliest), Ok(latest)) = (earliest, latest) else { return false };
+        latest <= self.unchanged_until(range, earliest)
+    }
+
+    /// Adds to each leased record of a page the time that its lease had left when the record was
+    /// replaced, or has left at the cluster time `now_ms` if the record still exists.
+    pub(crate) fn add_time_left(&self, page: &mut RangePage, now_ms: u64) {
+        let then = Stamp::after(page.position);
+        for record in &mut page.records {
+            let Some(lease) = record.lease else { continue };
+            record.remaining_ms = match self.history.next_change(&record.key, then) {
+                Some(change) => change.left.ms(),
+                None => Some(self.leases.of_key(lease, now_ms).remaining_ms),
+            };
+        }
+    }
+
     fn count_search(&self, range: KeyRange<'_>, since: Index) {
         self.work.add(RECORD_STEPS * STEP_WORK * self.history.search_steps(range, since));
     }
