@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use clerk::{Clerk, Index, Options, Range, Step, Txn, Update, Watch, WatchOptions, Write};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tests::cli::LONG_TIMEOUT;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, host, process, programs, wait_until};
@@ -13,7 +13,7 @@ use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
 
 /// Runs `kvcli` with the words of this line, and expects the exit code.
 #[track_caller]
-fn run(cluster: &Cluster, code: i32, line: &str) -> CommandOutput {
+pub(crate) fn run(cluster: &Cluster, code: i32, line: &str) -> CommandOutput {
     let mut command = cluster.kvcli_command(&cluster.endpoints(), line.split(' '));
     command.env("XDG_STATE_HOME", cluster.path());
     CommandOutput::run(command, b"").expect_code(code)
@@ -25,7 +25,7 @@ pub(crate) fn text(cluster: &Cluster, line: &str) -> String {
 }
 
 #[track_caller]
-fn document(cluster: &Cluster, line: &str) -> Value {
+pub(crate) fn document(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&text(cluster, &format!("-ojson {line}"))).expect("JSON")
 }
 
@@ -279,24 +279,6 @@ fn an_interrupted_revert_can_be_continued_after_compaction() {
     assert_eq!(text(&cluster, finish), "10\n");
     assert_eq!(text(&cluster, "scan --count"), "1033\n", "the later delete stays");
     run(&cluster, 74, finish).expect_output(&["no such file"]);
-}
-
-#[test]
-fn a_revert_never_restores_a_leased_key_without_a_lease_or_ttl() {
-    let cluster = Cluster::start(1);
-    let lease = document(&cluster, "lease grant 1h")["lease"].take();
-    let then = after(&cluster, &[&format!("put --lease {lease} alive 1"), "put --ttl 1h ended 2"]);
-    after(&cluster, &["put alive 1", "delete ended"]);
-    let revert = format!("revert --all --to {then} --yes");
-    let outcome = document(&cluster, &revert);
-    assert_eq!(json!([outcome["reverted"], outcome["expired"]]), json!([1, 1]));
-    assert_eq!(text(&cluster, &format!("lease keys {lease}")), "alive\n");
-    run(&cluster, 1, &revert).expect_output(&["--ttl"]);
-    assert_eq!(text(&cluster, &format!("{revert} --ttl 1h")), "1\n");
-    assert!(document(&cluster, "get ended")["remaining_ms"].is_u64());
-    assert_eq!(text(&cluster, &revert), "0\n");
-    after(&cluster, &["put ended 2"]);
-    assert_eq!(text(&cluster, &format!("{revert} --ttl 10y")), "1\n", "only its TTL was lost");
 }
 
 #[test]

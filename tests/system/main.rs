@@ -60,6 +60,7 @@ mod snapshots; // a short log, fast restarts, followers that catch up
 mod supervisor; // the processes of `lock` and `watch --exec`
 mod tls; // certificates
 mod transactions; // several keys at once
+mod undo; // what `kvcli revert` brings back
 mod upgrade; // pinned levels, and peers that are too old
 mod users; // users, roles and tokens
 mod values; // keys and values of any bytes, up to their limits

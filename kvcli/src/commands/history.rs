@@ -3,6 +3,7 @@
 
 pub(crate) mod changes; // `kvcli history`
 pub(crate) mod diff; // `kvcli diff`
+pub(crate) mod local_clock; // checks a time against this machine's clock
 pub(crate) mod reads; // reads at any position
 pub(crate) mod revert; // `kvcli revert`
 

@@ -16,7 +16,7 @@ use crate::client;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{Mode, RangeArgs, ScanArgs};
-use crate::commands::history::reads;
+use crate::commands::history::{local_clock, reads};
 use crate::failure::{Failure, request_failure};
 use crate::input::lines;
 use crate::output::{self, Items, document, json, say};
@@ -53,10 +53,11 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
     let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
     let request =
         if at.is_none() { requests::scan(read, stale) } else { requests::range(read, stale) };
-    let omits_leases = is_plain || at.is_some();
+    let omits_lease =
+        |item: &&KeyRecord| item.lease.is_some() && (is_plain || item.remaining_ms.is_none());
     let mut leased = 0;
     let dumped = stream(request, settings, |out, page| {
-        leased += page.iter().filter(|item| omits_leases && item.lease.is_some()).count();
+        leased += page.iter().filter(omits_lease).count();
         match settings.mode {
             Mode::Plain | Mode::Raw => {
                 page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
@@ -68,7 +69,7 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
         }
     })?;
     if leased > 0 {
-        let advice = if at.is_none() { ". To load them with it: kvcli dump -o jsonl" } else { "" };
+        let advice = if is_plain { ". To load them with it: kvcli dump -o jsonl" } else { "" };
         output::warn(
             settings.mode,
             &format!(
@@ -110,6 +111,7 @@ pub(crate) fn stream(
 ) -> Result<Streamed, Failure> {
     let tells_age =
         matches!(request.untyped().query(), Some(Query::Range { stale: true, view: true, .. }));
+    local_clock::check(&request, settings)?;
     let mut clerk = clerk(settings)?;
     let first = client::run(&mut clerk, request, settings);
     let Page { page, next } = first.map_err(reads::explain)?;

@@ -81,6 +81,11 @@ impl Difference {
         Sides { before: lease(&self.before), after: lease(&self.after) }
     }
 
+    /// Returns the TTL of the new lease that a revert plans for the key, in milliseconds.
+    fn new_ttl_ms(&self) -> Option<u64> {
+        self.after.as_ref().and_then(planned_ttl_ms)
+    }
+
     fn name(&self) -> &'static str {
         match self.values() {
             Sides { before: None, .. } => "added",
@@ -88,6 +93,11 @@ impl Difference {
             _ => "changed",
         }
     }
+}
+
+/// Returns the TTL of a record whose lease is yet to be granted, in milliseconds.
+fn planned_ttl_ms(record: &KeyRecord) -> Option<u64> {
+    record.remaining_ms.filter(|_| record.lease.is_none())
 }
 
 /// A cursor over the keys that differ between two positions, in key order.
@@ -166,6 +176,8 @@ struct Line<'a> {
     lease_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     previous_lease_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
 }
 
 pub(crate) struct Printer {
@@ -201,6 +213,7 @@ impl Printer {
                     previous_lease,
                     lease_id: lease.map(|id| id.to_string()),
                     previous_lease_id: previous_lease.map(|id| id.to_string()),
+                    ttl_ms: difference.new_ttl_ms(),
                 };
                 document(out, &line)
             }
@@ -224,7 +237,9 @@ impl Printer {
         record: Option<&KeyRecord>,
     ) -> io::Result<()> {
         let Some(record) = record else { return Ok(()) };
-        let lease = record.lease.map(|lease| format!(" (lease {lease})")).unwrap_or_default();
+        let ttl = planned_ttl_ms(record).map(|ms| format!(" (for {})", output::rough_time(ms)));
+        let lease =
+            record.lease.map(|lease| format!(" (lease {lease})")).or(ttl).unwrap_or_default();
         let start = format!("{sign} {}{lease}  ", escape(&record.key));
         let value =
             output::cut(&record.value, self.terminal.width.saturating_sub(start.chars().count()));

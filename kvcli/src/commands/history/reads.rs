@@ -49,6 +49,7 @@ pub(super) fn page(
 
 /// Requests the first or a later page of a range, and strips the namespace from the returned keys.
 fn ask_for_page(request: TypedRequest<Page>, settings: &Settings) -> Result<Page, Failure> {
+    super::local_clock::check(&request, settings)?;
     let mut answer = ask(request, settings)?;
     settings.namespace.strip(&mut answer.page.records);
     Ok(answer)

@@ -4,9 +4,9 @@
 //! the history. Each write checks that its key is still as the plan has seen it.
 
 mod apply; // writes the steps
+mod leases; // the leases with which keys come back
 mod plan; // the steps, and their file
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{self, BufWriter, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
@@ -17,15 +17,16 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{ArgGroup, Args};
 use clerk::internal::requests;
-use clerk::{At, ClerkError, Index, LeaseId, RangeRead};
+use clerk::{At, ClerkError, Index, RangeRead};
 use cli::escape;
 use cli::words::quote;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use self::apply::Outcome;
-use self::plan::{PlanFile, SavedPlan, Step};
-use super::diff::{Counts, Difference, Differences, Printer, Sides};
+use self::leases::{Choice, LiveLeases};
+use self::plan::{PlanFile, SavedPlan, Skipped, Step};
+use super::diff::{Counts, Differences, Printer, Sides};
 use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
@@ -57,8 +58,8 @@ pub(crate) struct RevertArgs {
     /// Do not ask. It is required without a terminal.
     #[arg(short, long)]
     yes: bool,
-    /// Also revert keys whose lease has ended, and let them expire after this time. By default they
-    /// are left as they are.
+    /// Let keys whose lease has ended expire after this time. By default they get the time that
+    /// they had left, and those that had none are not reverted.
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Duration>,
     /// Finish the interrupted revert that has printed this option.
@@ -71,7 +72,7 @@ pub(crate) struct RevertArgs {
 ///
 /// # Errors
 ///
-/// `Failure::No` if the user declines or a key has changed meanwhile, and `Failure::Unfinished` if
+/// `Failure::No` if the user declines or a key is not reverted, and `Failure::Unfinished` if
 /// the revert stops midway.
 pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure> {
     if let Some(path) = &args.plan {
@@ -94,7 +95,7 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
         prefixes::warn_of_wildcard(args.prefix.as_deref().unwrap_or_default().as_bytes(), settings);
     }
-    let mut outcome = Outcome { expired, ..Outcome::default() };
+    let mut outcome = Outcome { skipped: Skipped { expired, conflicts: 0 }, ..Outcome::default() };
     let transactions = plan::batches(&steps).count();
     if transactions > 1 {
         let warning = format!(
@@ -104,13 +105,14 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         output::warn(settings.mode, &warning);
     }
     if args.dry_run {
-        return Ok(());
+        return ensure_complete(outcome.skipped);
     }
     if !args.yes && !steps.is_empty() {
         confirm(steps.len())?;
     }
     if transactions > 1 {
-        let file = PlanFile::create(&cluster_id(settings)?, &steps).map_err(Failure::Local)?;
+        let file = PlanFile::create(&cluster_id(settings)?, &steps, outcome.skipped)
+            .map_err(Failure::Local)?;
         let warning = format!("if it is interrupted, finish it with: {}", file.command(settings));
         output::warn(settings.mode, &warning);
         apply::in_batches(&steps, file, &mut outcome, settings)?;
@@ -131,7 +133,7 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
     if transactions == 1 {
         super::offer_undo(&named, seen, settings);
     }
-    Ok(())
+    ensure_complete(outcome.skipped)
 }
 
 /// Returns the range of keys to revert, and the command-line arguments that select it.
@@ -145,7 +147,7 @@ fn keys(args: &RevertArgs, settings: &Settings) -> Result<(RangeRead, String), F
 }
 
 /// Computes the steps of a revert, and prints a preview. Also returns the number of keys that are
-/// left out because their lease has expired or was revoked.
+/// left out because their lease has ended, and no time is known to be left.
 fn make_plan(
     mut differences: Differences<'_>,
     args: &RevertArgs,
@@ -160,31 +162,33 @@ fn make_plan(
     };
     let mut steps = Vec::new();
     let mut counts = Counts::default();
-    let mut expired = Vec::new();
-    let mut leases = None;
+    let mut left_out = Vec::new();
+    let mut leases = LiveLeases::new(settings);
     while let Some(mut difference) = differences.next()? {
-        let lacks_lease = drop_missing_lease(&mut difference, &mut leases, settings)?;
-        let Sides { before: present, after: earlier } = difference.values();
-        let is_leased = difference.before.as_ref().is_some_and(|record| record.lease.is_some());
-        // The key already has the old value under a newer lease, so there is nothing to restore.
-        if lacks_lease && present == earlier && is_leased {
-            continue;
-        }
-        if lacks_lease && args.ttl.is_none() {
-            expired.push(difference.key().to_vec());
-            continue;
+        let mut leave_out = |why| left_out.push((escape(difference.key()), why));
+        let replacement = match leases.choose(&difference, args.ttl)? {
+            Choice::Same => None,
+            Choice::Replace(replacement) => Some(replacement),
+            Choice::AlreadyBack => continue,
+            Choice::NoTimeLeft => {
+                leave_out("its time had run out");
+                continue;
+            }
+            Choice::TimeUnknown => {
+                leave_out("the history does not know how much time it had left");
+                continue;
+            }
+        };
+        if let Some((record, new)) = difference.after.as_mut().zip(replacement) {
+            record.lease = None;
+            record.remaining_ms = new.ttl.as_millis().try_into().ok();
         }
         if steps.len() < shown_max {
             printer.write(&mut out, &difference)?;
         }
         counts.add(&difference);
         let seen_at = differences.positions().before;
-        steps.push(Step::new(
-            difference,
-            seen_at,
-            args.ttl.filter(|_| lacks_lease),
-            &settings.namespace,
-        ));
+        steps.push(Step::new(difference, seen_at, replacement, &settings.namespace));
     }
     // A full store takes the steps that grow only after the others have made room.
     steps.sort_by_key(|step| step.grows);
@@ -198,36 +202,15 @@ fn make_plan(
         "back to position {target}: {added} to add, {changed} to change, {removed} to remove"
     );
     output::summary(&mut io::stderr(), settings.mode, &summary)?;
-    if let Some(first) = expired.first() {
-        let count = key_count(expired.len() as u64);
-        let first = escape(first);
-        let warning = format!(
-            "left out: {count} whose lease has ended or is of another user, such as {first}. To \
-             revert them with a new lease, add: --ttl TIME"
-        );
-        output::warn(settings.mode, &warning);
+    let named_max = if args.dry_run { usize::MAX } else { SHOWN_MAX };
+    for (key, why) in left_out.iter().take(named_max) {
+        output::warn(settings.mode, &format!("left out: {key}, because {why}"));
     }
-    Ok((steps, expired.len()))
-}
-
-/// Removes the lease from the record to be written if that lease no longer exists, and returns
-/// whether it did so. The list of `leases` is read when it is first needed.
-fn drop_missing_lease(
-    difference: &mut Difference,
-    leases: &mut Option<BTreeSet<LeaseId>>,
-    settings: &Settings,
-) -> Result<bool, Failure> {
-    let Some(record) = difference.after.as_mut().filter(|record| record.lease.is_some()) else {
-        return Ok(false);
-    };
-    let leases = match leases {
-        Some(leases) => leases,
-        None => {
-            let listed = clerk(settings)?.leases().map_err(request_failure)?;
-            leases.insert(listed.iter().map(|listed| listed.lease).collect())
-        }
-    };
-    Ok(record.lease.take_if(|lease| !leases.contains(lease)).is_some())
+    if left_out.len() > named_max {
+        let more = left_out.len() - named_max;
+        output::warn(settings.mode, &format!("left out: {more} more; --dry-run names all"));
+    }
+    Ok((steps, left_out.len()))
 }
 
 /// Asks the user to confirm the revert of `count` keys, and fails unless the answer is yes. Ctrl-C
@@ -251,7 +234,8 @@ fn confirm(count: usize) -> Result<(), Failure> {
 }
 
 fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
-    let SavedPlan { file, cluster, steps } = PlanFile::open(path).map_err(Failure::Local)?;
+    let SavedPlan { file, cluster, steps, skipped } =
+        PlanFile::open(path).map_err(Failure::Local)?;
     if cluster != cluster_id(settings)? {
         let message = format!(
             "{} is for another cluster, {cluster}: check --endpoints",
@@ -263,9 +247,10 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
             endpoints: Vec::new(),
         }));
     }
-    let mut outcome = Outcome::default();
+    let mut outcome = Outcome { skipped, ..Outcome::default() };
     apply::in_batches(&steps, file, &mut outcome, settings)?;
-    report(&outcome, settings)
+    report(&outcome, settings)?;
+    ensure_complete(outcome.skipped)
 }
 
 fn cluster_id(settings: &Settings) -> Result<String, Failure> {
@@ -280,16 +265,22 @@ fn report(outcome: &Outcome, settings: &Settings) -> Result<(), Failure> {
         Mode::Json | Mode::Jsonl => document(out, outcome),
         Mode::Table => writeln!(out, "{} reverted", key_count(outcome.reverted as u64)),
         Mode::Plain | Mode::Raw => writeln!(out, "{}", outcome.reverted),
-    })?;
-    match outcome {
-        Outcome { conflicts: count @ 1.., .. } => Err(Failure::No(format!(
-            "not reverted: {} that changed meanwhile",
-            key_count(*count as u64)
-        ))),
-        Outcome { reverted: 0, expired: count @ 1.., .. } => Err(Failure::No(format!(
-            "not reverted: {} whose lease has ended",
-            key_count(*count as u64)
-        ))),
-        _ => Ok(()),
+    })
+}
+
+/// Fails unless the revert has brought back every key.
+fn ensure_complete(Skipped { conflicts, expired }: Skipped) -> Result<(), Failure> {
+    let reasons = [
+        (conflicts, "that changed meanwhile"),
+        (expired, "whose lease has ended. For a new lease, add: --ttl TIME"),
+    ];
+    let parts: Vec<String> = reasons
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, why)| format!("{} {why}", key_count(*count as u64)))
+        .collect();
+    if parts.is_empty() {
+        return Ok(());
     }
+    Err(Failure::No(format!("not reverted: {}", parts.join(", and "))))
 }

@@ -10,7 +10,8 @@ use cli::escape;
 use serde::Serialize;
 use wire::{Op, TxnBuilder, WriteOutcome};
 
-use super::plan::{self, PlanFile, Step};
+use super::leases::{LiveLeases, NewLeases};
+use super::plan::{self, PlanFile, Skipped, Step};
 use crate::command_line::settings::Settings;
 use crate::commands::history::reads::ask;
 use crate::failure::Failure;
@@ -20,10 +21,8 @@ use crate::output;
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {
     pub(super) reverted: usize,
-    /// The number of keys that were skipped because they have changed since the revert read them.
-    pub(super) conflicts: usize,
-    /// The number of keys that were skipped because their lease no longer exists.
-    pub(super) expired: usize,
+    #[serde(flatten)]
+    pub(super) skipped: Skipped,
     /// The log position of the last write, if there was one.
     pub(super) position: Option<u64>,
 }
@@ -89,7 +88,7 @@ pub(super) fn in_batches(
             keep_possible(&mut left, &obstacle, outcome, settings)?;
         }
         progress.show(|_| so_far(outcome));
-        file.advance(batch.len()).map_err(Failure::Local)
+        file.advance(batch.len(), outcome.skipped).map_err(Failure::Local)
     });
     progress.clear();
     done.map_err(|why| Failure::Unfinished {
@@ -108,20 +107,30 @@ fn write<'a>(
     settings: &Settings,
 ) -> Result<Option<Obstacle<'a>>, Failure> {
     let Some(&first) = steps.first() else { return Ok(None) };
+    let leases = NewLeases::grant(steps, settings)?;
     let mut transaction = TxnBuilder::default();
     for step in steps {
         transaction.check(&step.key, step.condition());
-        transaction.write(&step.key, step.write());
+        transaction.write(&step.key, step.write(leases.of(step)));
     }
     // The longest key with the longest value fits into a cas, but into no transaction.
     let op = if transaction.encoded_len() <= wire::limits::TRANSACTION_LEN_MAX {
         transaction.build()
     } else {
-        Op::Key { key: &first.key, only_if: Some(first.condition()), write: first.write() }.into()
+        let write = first.write(leases.of(first));
+        Op::Key { key: &first.key, only_if: Some(first.condition()), write }.into()
     };
-    let written = ask(op.into(), settings)?;
+    let written = match ask(op.into(), settings) {
+        Ok(written) => written,
+        // If the transaction may have run, its keys need their leases.
+        Err(failure) if may_have_run(&failure) => return Err(failure),
+        Err(failure) => {
+            leases.revoke(settings);
+            return Err(failure);
+        }
+    };
     let step = |number: u16| steps.get(usize::from(number)).copied().unwrap_or(first);
-    Ok(match written.outcome {
+    let obstacle = match written.outcome {
         WriteOutcome::NotSwapped { .. } => Some(Obstacle::Changed(first)),
         WriteOutcome::CheckFailed { check, .. } => Some(Obstacle::Changed(step(check))),
         // Nothing else can make a valid put or delete impossible.
@@ -131,9 +140,19 @@ fn write<'a>(
         _ => {
             outcome.reverted += steps.len();
             outcome.position = Some(written.position.0);
-            None
+            return Ok(None);
         }
-    })
+    };
+    leases.revoke(settings);
+    Ok(obstacle)
+}
+
+/// Returns whether a write that has failed in this way may have taken effect all the same.
+fn may_have_run(failure: &Failure) -> bool {
+    !matches!(
+        failure,
+        Failure::Clerk { error: ClerkError::Rejected { .. } | ClerkError::Denied { .. }, .. }
+    )
 }
 
 /// Removes the failed step from `steps`, and all others that would fail or are done already. It has
@@ -150,20 +169,23 @@ fn keep_possible(
         output::warn(settings.mode, &format!("skipped: {}", obstacle.text(settings)));
         *count += 1;
     };
-    steps.retain(|step| {
+    let mut leases = LiveLeases::new(settings);
+    let has_lease_of = |step: &Step, failed: &Step| {
+        (step.lease(), step.replacement()) == (failed.lease(), failed.replacement())
+    };
+    for step in std::mem::take(steps) {
         let item = present.get(&step.key).copied();
         let has_changed = step.seen != item.map(|item| item.version)
             || matches!(obstacle, Obstacle::Changed(failed) if failed.key == step.key);
         match obstacle {
-            _ if step.is_done(item) => outcome.reverted += 1, // perhaps by an earlier run
-            _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.conflicts),
-            Obstacle::LeaseNotFound(failed) if failed.lease() == step.lease() => {
-                skip(Obstacle::LeaseNotFound(step), &mut outcome.expired)
+            _ if step.is_done(item, &mut leases)? => outcome.reverted += 1, // perhaps by an earlier run
+            _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.skipped.conflicts),
+            Obstacle::LeaseNotFound(failed) if has_lease_of(step, failed) => {
+                skip(Obstacle::LeaseNotFound(step), &mut outcome.skipped.expired);
             }
-            _ => return true,
+            _ => steps.push(step),
         }
-        false
-    });
+    }
     Ok(())
 }
 

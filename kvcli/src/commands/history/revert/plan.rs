@@ -1,13 +1,14 @@
 //! The steps of a revert, and the file that keeps those that are not done yet.
 //!
-//! The file has a line with the cluster's id, and then a JSON line for each step, **the last step
-//! first**. So it is only truncated as the revert proceeds, and is valid whenever the process is
-//! killed.
+//! The file has a line with the cluster's id and the numbers of skipped keys, and then a JSON line
+//! for each step, **the last step first**. As the revert proceeds, the numbers are overwritten and
+//! the file is truncated, so it is valid whenever the process is killed.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,12 +18,16 @@ use cli::words::quote;
 use serde::{Deserialize, Serialize};
 use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 
+use super::leases::{LiveLeases, Replacement};
 use crate::command_line::settings::{Settings, command_line, state_dir};
 use crate::commands::history::diff::Difference;
+use crate::failure::Failure;
 
 /// The start of the first line of the file that stores the remaining steps of a revert. The cluster
 /// id follows it.
 const HEADER: &str = "kvcli revert, format 1, cluster ";
+/// The word between the cluster id and the numbers of skipped keys. Files of 0.4.0 end before it.
+const SKIPPED: &str = " skipped ";
 /// An upper bound on the bytes that reverting one key adds to a transaction, not counting its key
 /// and value.
 const STEP_OVERHEAD: usize = 40;
@@ -52,13 +57,38 @@ struct Put {
     lease: Option<NonZeroU64>,
     /// The TTL of a new lease, if the key's old lease no longer exists.
     ttl: Option<Duration>,
+    /// The lease that the new one replaces, unless the user has chosen the TTL.
+    replaces: Option<NonZeroU64>,
+}
+
+/// The numbers of keys that a revert has not reverted.
+#[derive(Clone, Copy, Default, PartialEq, Debug, Serialize)]
+pub(super) struct Skipped {
+    /// The keys that have changed since the revert read them.
+    pub(super) conflicts: usize,
+    /// The keys whose lease has ended, and cannot be replaced.
+    pub(super) expired: usize,
+}
+
+impl Skipped {
+    /// Returns the numbers in a fixed width, so that they can be overwritten in a file.
+    fn text(self) -> String {
+        format!("{:020} {:020}", self.conflicts, self.expired)
+    }
+
+    fn parse(text: &str) -> Option<Skipped> {
+        let (conflicts, expired) = text.split_once(' ')?;
+        let skipped =
+            Skipped { conflicts: conflicts.parse().ok()?, expired: expired.parse().ok()? };
+        (skipped.text() == text).then_some(skipped)
+    }
 }
 
 impl Step {
     pub(super) fn new(
         difference: Difference,
         seen_at: clerk::Index,
-        ttl: Option<Duration>,
+        replacement: Option<Replacement>,
         namespace: &Namespace,
     ) -> Step {
         let values = difference.values();
@@ -70,7 +100,8 @@ impl Step {
             put: difference.after.map(|record| Put {
                 value: record.value,
                 lease: record.lease.map(|lease| lease.0),
-                ttl,
+                ttl: replacement.map(|replacement| replacement.ttl),
+                replaces: replacement.and_then(|replacement| replacement.of),
             }),
         }
     }
@@ -89,21 +120,29 @@ impl Step {
         self.put.as_ref()?.lease.map(LeaseId)
     }
 
-    pub(super) fn write(&self) -> wire::Write<'_> {
-        let Some(Put { value, ttl, .. }) = &self.put else { return wire::Write::Delete };
-        let lease = self.lease().map(NewLease::from).or(ttl.map(NewLease::from));
+    /// Returns the new lease that the restored key needs, if any.
+    pub(super) fn replacement(&self) -> Option<Replacement> {
+        let put = self.put.as_ref()?;
+        Some(Replacement { ttl: put.ttl?, of: put.replaces })
+    }
+
+    /// Returns the step's write. A put attaches its key to `lease`.
+    pub(super) fn write(&self, lease: Option<NewLease>) -> wire::Write<'_> {
+        let Some(Put { value, .. }) = &self.put else { return wire::Write::Delete };
         wire::Write::Put { lease, value }
     }
 
     /// Returns whether the key is as this step would leave it.
-    pub(super) fn is_done(&self, present: Option<&KeyRecord>) -> bool {
-        match (&self.put, present) {
-            (Some(put), Some(item)) => {
-                let lease = item.lease;
-                put.value == item.value
-                    && if put.ttl.is_some() { lease.is_some() } else { lease == self.lease() }
-            }
-            (put, item) => put.is_none() && item.is_none(),
+    pub(super) fn is_done(
+        &self,
+        present: Option<&KeyRecord>,
+        leases: &mut LiveLeases<'_>,
+    ) -> Result<bool, Failure> {
+        match (&self.put, present, self.replacement()) {
+            (Some(put), Some(item), _) if put.value != item.value => Ok(false),
+            (Some(_), Some(item), Some(new)) => leases.is_granted_for(item.lease, new),
+            (Some(_), Some(item), None) => Ok(item.lease == self.lease()),
+            (put, item, _) => Ok(put.is_none() && item.is_none()),
         }
     }
 
@@ -132,6 +171,8 @@ pub(super) struct PlanFile {
     file: File,
     /// The byte offset of the end of each line in the file.
     ends: Vec<u64>,
+    /// The byte offset of the numbers of skipped keys, if the file has them.
+    skipped_offset: Option<u64>,
 }
 
 /// An opened file with the remaining steps of an interrupted revert, and its parsed content.
@@ -140,12 +181,14 @@ pub(super) struct SavedPlan {
     /// The id of the cluster whose keys the saved revert applies to.
     pub(super) cluster: String,
     pub(super) steps: Vec<Step>,
+    /// The keys that the plan has left out, or that earlier runs have skipped.
+    pub(super) skipped: Skipped,
 }
 
 impl PlanFile {
-    pub(super) fn create(cluster: &str, steps: &[Step]) -> Result<PlanFile> {
+    pub(super) fn create(cluster: &str, steps: &[Step], skipped: Skipped) -> Result<PlanFile> {
         let dir = state_dir().unwrap_or_else(std::env::temp_dir);
-        PlanFile::write(&dir, cluster, steps).with_context(|| {
+        PlanFile::write(&dir, cluster, steps, skipped).with_context(|| {
             format!(
                 "nothing was changed: cannot save the plan in {} (XDG_STATE_HOME sets another \
                  place)",
@@ -154,12 +197,14 @@ impl PlanFile {
         })
     }
 
-    fn write(dir: &Path, cluster: &str, steps: &[Step]) -> Result<PlanFile> {
+    fn write(dir: &Path, cluster: &str, steps: &[Step], skipped: Skipped) -> Result<PlanFile> {
         let mut out = BufWriter::new(tempfile::NamedTempFile::with_prefix_in("revert-", dir)?);
         let mut ends = Vec::new();
         let mut end = 0;
         let lines = steps.iter().rev().map(serde_json::to_string);
-        for line in std::iter::once(Ok(format!("{HEADER}{cluster}"))).chain(lines) {
+        let header = format!("{HEADER}{cluster}{SKIPPED}");
+        let skipped_offset = Some(header.len() as u64);
+        for line in std::iter::once(Ok(header + &skipped.text())).chain(lines) {
             let line = line? + "\n";
             out.write_all(line.as_bytes())?;
             end += line.len() as u64;
@@ -171,7 +216,7 @@ impl PlanFile {
         written.as_file().sync_all()?;
         File::open(dir)?.sync_all()?;
         let (file, path) = written.keep()?;
-        Ok(PlanFile { path, file, ends })
+        Ok(PlanFile { path, file, ends, skipped_offset })
     }
 
     /// Opens and locks the file of an interrupted revert, and reads its cluster id and its
@@ -189,7 +234,13 @@ impl PlanFile {
         file.try_lock().context("another revert is using it")?;
         let mut lines = BufReader::new(&file).lines();
         let header = lines.next().transpose()?.unwrap_or_default();
-        let cluster = header.strip_prefix(HEADER).context("it is not the plan of a revert")?;
+        let rest = header.strip_prefix(HEADER).context("it is not the plan of a revert")?;
+        let (cluster, numbers) =
+            rest.split_once(SKIPPED).map_or((rest, None), |(id, n)| (id, Some(n)));
+        let skipped = numbers
+            .map_or(Some(Skipped::default()), Skipped::parse)
+            .context("line 1 is damaged")?;
+        let skipped_offset = numbers.map(|numbers| (header.len() - numbers.len()) as u64);
         let mut ends = vec![header.len() as u64 + 1];
         let mut steps = Vec::new();
         for line in lines {
@@ -201,17 +252,24 @@ impl PlanFile {
             );
         }
         steps.reverse();
-        let file = PlanFile { path: path.into(), file, ends };
-        Ok(SavedPlan { file, cluster: cluster.into(), steps })
+        let file = PlanFile { path: path.into(), file, ends, skipped_offset };
+        Ok(SavedPlan { file, cluster: cluster.into(), steps, skipped })
     }
 
-    /// Marks the next `count` steps as done, by truncating the file. Fails if it cannot be
-    /// truncated or synced.
-    pub(super) fn advance(&mut self, count: usize) -> Result<()> {
+    /// Marks the next `count` steps as done, by truncating the file. `skipped` counts all keys that
+    /// were skipped so far. Fails if the file cannot be written or synced.
+    pub(super) fn advance(&mut self, count: usize, skipped: Skipped) -> Result<()> {
         self.ends.truncate(self.ends.len() - count);
-        let shortened =
-            self.file.set_len(self.ends[self.ends.len() - 1]).and_then(|()| self.file.sync_data());
-        shortened.with_context(|| format!("cannot write {}", self.path.display()))
+        let shorten = || {
+            // A skipped key must be counted on disk before its step disappears.
+            if let Some(offset) = self.skipped_offset.filter(|_| skipped != Skipped::default()) {
+                self.file.write_all_at(skipped.text().as_bytes(), offset)?;
+                self.file.sync_data()?;
+            }
+            self.file.set_len(self.ends[self.ends.len() - 1])?;
+            self.file.sync_data()
+        };
+        shorten().with_context(|| format!("cannot write {}", self.path.display()))
     }
 
     pub(super) fn remove(self) {
@@ -246,7 +304,12 @@ mod tests {
     use super::*;
 
     fn step(key: u8, value_len: usize) -> Step {
-        let put = Put { value: vec![0xff; value_len], lease: Some(NonZeroU64::MAX), ttl: None };
+        let put = Put {
+            value: vec![0xff; value_len],
+            lease: Some(NonZeroU64::MAX),
+            ttl: None,
+            replaces: None,
+        };
         Step { key: vec![key], seen: Some(u64::MAX), seen_at: 1, put: Some(put), grows: true }
     }
 
@@ -255,7 +318,7 @@ mod tests {
         let mut transaction = wire::TxnBuilder::default();
         let one = step(0, 9);
         transaction.check(&one.key, one.condition());
-        transaction.write(&one.key, one.write());
+        transaction.write(&one.key, one.write(one.lease().map(NewLease::from)));
         assert!(transaction.encoded_len() <= one.encoded_len());
         let lens = |count, value_len| {
             let steps: Vec<Step> = (0..count).map(|_| step(0, value_len)).collect();
@@ -267,17 +330,34 @@ mod tests {
     }
 
     #[test]
+    fn a_saved_revert_of_version_0_4_can_be_continued() {
+        let step =
+            r#"{"key":"aw==","seen":null,"seen_at":7,"put":{"value":"","lease":null,"ttl":null}}"#;
+        let saved = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&saved, format!("kvcli revert, format 1, cluster c\n{step}\n")).unwrap();
+        let SavedPlan { cluster, steps, skipped, .. } = PlanFile::open(saved.path()).unwrap();
+        assert_eq!((&*cluster, &*steps[0].key, skipped), ("c", &b"k"[..], Skipped::default()));
+    }
+
+    #[test]
     fn the_file_of_a_saved_revert_keeps_only_the_remaining_steps_and_is_locked_while_open() {
         let dir = tempfile::tempdir().unwrap();
-        let mut file =
-            PlanFile::write(dir.path(), "c", &[step(1, 0), step(2, 5), step(3, 9)]).unwrap();
+        let mut file = PlanFile::write(
+            dir.path(),
+            "c",
+            &[step(1, 0), step(2, 5), step(3, 9)],
+            Skipped::default(),
+        )
+        .unwrap();
         for left in [&[2, 3][..], &[3], &[]] {
-            file.advance(1).unwrap();
+            let counted = Skipped { conflicts: 10 - left.len(), expired: 1 };
+            file.advance(1, counted).unwrap();
             assert!(PlanFile::open(&file.path).is_err());
             file.file.unlock().unwrap();
-            let SavedPlan { file: reopened, cluster, steps } = PlanFile::open(&file.path).unwrap();
+            let SavedPlan { file: reopened, cluster, steps, skipped } =
+                PlanFile::open(&file.path).unwrap();
             let keys: Vec<u8> = steps.iter().map(|step| step.key[0]).collect();
-            assert_eq!((&*cluster, &*keys), ("c", left));
+            assert_eq!((&*cluster, &*keys, skipped), ("c", left, counted));
             file = reopened;
         }
     }

@@ -1,0 +1,62 @@
+//! Checks a question by time against this machine's clock. A cluster whose clocks have always been
+//! wrong cannot notice that by itself, and a single node has nothing to compare its clock with.
+
+use std::time::UNIX_EPOCH;
+
+use clerk::internal::{Page, TypedRequest, requests};
+use clerk::{At, ClerkError, Index, RangeRead};
+use wire::{Query, RejectedReason};
+
+use super::reads::ask;
+use crate::command_line::settings::Settings;
+use crate::failure::Failure;
+
+/// The largest difference between this machine's clock and the cluster's that counts as agreement.
+const TOLERANCE_MS: u64 = 2_000;
+
+/// Fails if `request` reads keys as of a time, and they were different at that time by this
+/// machine's clock than by the cluster's.
+///
+/// The cluster counts an age back from its own clock. So the time's age by this machine's clock
+/// names the moment that the user means.
+pub(crate) fn check(request: &TypedRequest<Page>, settings: &Settings) -> Result<(), Failure> {
+    let Some(Query::Range {
+        stale, read: read @ RangeRead { at: At::WallMs(wall_ms), .. }, ..
+    }) = request.untyped().query()
+    else {
+        return Ok(());
+    };
+    let position = |at| {
+        let read = RangeRead { at, limit: Some(0), count: false, ..read.clone() };
+        ask(requests::range(read, *stale), settings).map(|Page { page, .. }| page.position)
+    };
+    let began_ms = now_ms();
+    let by_cluster = position(At::WallMs(*wall_ms))?;
+    let by_age = |wall_ms: u64| -> Result<Option<Index>, Failure> {
+        match position(At::AgeMs(now_ms().saturating_sub(wall_ms))) {
+            Err(Failure::Clerk { error: ClerkError::PositionGone { .. }, .. }) => Ok(None),
+            found => found.map(Some),
+        }
+    };
+    let agrees = match by_age(*wall_ms)? {
+        Some(local) if local == by_cluster => true,
+        Some(local) if by_cluster < local => {
+            // The age in a slow request names a later moment, so allow for the delays so far.
+            let slack_ms = TOLERANCE_MS + now_ms().saturating_sub(began_ms);
+            by_age(wall_ms.saturating_sub(slack_ms))? <= Some(by_cluster)
+        }
+        _ => Some(by_cluster) <= by_age(wall_ms.saturating_add(TOLERANCE_MS))?,
+    };
+    if agrees {
+        return Ok(());
+    }
+    Err(Failure::Clerk {
+        error: ClerkError::Rejected { reason: RejectedReason::UnreliableTime },
+        finish: None,
+        hint: Some("this machine's clock differs from the cluster's: give an age".into()),
+    })
+}
+
+fn now_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
