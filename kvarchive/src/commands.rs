@@ -1,6 +1,7 @@
 //! The commands that read an archive, and how they choose a cluster.
 
 pub(crate) mod changes; // `kvarchive changes`
+mod clock_jumps; // refuses times from before a jump of all clocks
 pub(crate) mod extract; // `kvarchive extract`
 pub(crate) mod status; // `kvarchive status`
 pub(crate) mod verify; // `kvarchive verify`

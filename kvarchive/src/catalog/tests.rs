@@ -186,3 +186,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_list_of_changes_may_begin_in_a_gap_but_not_at_a_time_for_which_a_clock_was_wrong() {
+    let rough = |objects: &[Object], time_s: u64| {
+        let catalog = catalog(objects);
+        let goal = Timeline::of(&catalog).rough_goal(&catalog, 1000 * time_s, Index(30));
+        goal.map(|Goal { from, until, .. }| [from.0, until.0])
+    };
+    let gap = [base(5, 0), log(0, 10, 10), log(20, 30, 30), base(25, 25)];
+    assert_eq!(rough(&gap, 20), Ok([10, 30]));
+    let untimed = [base(5, 0), log(0, 10, 10), log(10, 20, None), log(20, 30, 30)];
+    assert!(rough(&untimed, 20).unwrap_err().contains("were wrong"));
+    assert_eq!(rough(&untimed, 5), Ok([0, 10]));
+    let set_back = [base(5, 0), log(0, 10, 50), log(10, 15, 60), log(15, 20, 40), log(20, 30, 70)];
+    assert!(rough(&set_back, 55).unwrap_err().contains("twice"));
+}

@@ -60,6 +60,10 @@ impl Span {
         self.points[0]
     }
 
+    fn contains(&self, time_ms: u64) -> bool {
+        (self.first().time_ms..=self.last_ms).contains(&time_ms)
+    }
+
     pub(crate) fn last_position(&self) -> Index {
         self.points[self.points.len() - 1].position
     }
@@ -107,8 +111,7 @@ impl Timeline {
     /// Returns where a replay must stop to restore the state at `time_ms`. Fails with a message for
     /// the user if the archive lacks that time, or has it twice.
     pub(crate) fn goal(&self, time_ms: u64) -> Result<Goal, String> {
-        let has_time = |span: &&Span| (span.first().time_ms..=span.last_ms).contains(&time_ms);
-        match self.spans.iter().filter(has_time).collect::<Vec<_>>()[..] {
+        match self.spans.iter().filter(|span| span.contains(time_ms)).collect::<Vec<_>>()[..] {
             [span] => {
                 let first = span.first().position;
                 Ok(between(span.points.iter().copied(), time_ms, first, span.last_position()))
@@ -121,9 +124,32 @@ impl Timeline {
     }
 
     /// Returns where a replay should stop for `time_ms`, like [`Timeline::goal`], but also accepts
-    /// a time in a gap or outside the archive. `end` is the archive's last position.
-    pub(crate) fn rough_goal(&self, time_ms: u64, end: Index) -> Goal {
-        between(self.points(), time_ms, Index(0), end)
+    /// a time in a gap or outside the archive. `end` is the archive's last position. Fails if a
+    /// clock was wrong around that time.
+    pub(crate) fn rough_goal(
+        &self,
+        catalog: &Catalog,
+        time_ms: u64,
+        end: Index,
+    ) -> Result<Goal, String> {
+        if self.spans.iter().any(|span| span.contains(time_ms)) {
+            return self.goal(time_ms);
+        }
+        let goal = between(self.points(), time_ms, Index(0), end);
+        let names = || catalog.log.iter().map(|object| &object.name);
+        let has_untimed_entries = names().any(|name| {
+            name.time_ms.is_none() && goal.from.max(name.after) < goal.until.min(name.last)
+        });
+        let is_passed_again =
+            self.points().any(|point| goal.until < point.position && point.time_ms < time_ms);
+        if has_untimed_entries || is_passed_again {
+            return Err(
+                "the clocks of the nodes or the archiver were wrong around that time. Give \
+                        a position instead, or no time"
+                    .to_owned(),
+            );
+        }
+        Ok(goal)
     }
 
     fn why_missing(&self, time_ms: u64) -> String {

@@ -34,6 +34,8 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
     let catalogs = super::catalogs(&target, &args.source)?;
     let (catalog, bounds) = super::choose(&catalogs, |catalog| bounds(catalog, args))?;
     let mut reader = Reader::new(&target, &keys, catalog);
+    let given = [args.since.zip(Some(bounds.since)), args.until.zip(Some(bounds.until))];
+    super::clock_jumps::check(&mut reader, &Vec::from_iter(given.into_iter().flatten()))?;
     let mut printer = Printer::new(args);
     let mut gaps = Vec::new();
     let end = catalog.log_end().unwrap_or_default().min(bounds.until.until);
@@ -81,12 +83,12 @@ fn bounds(catalog: &Catalog, args: &ChangesArgs) -> Result<Bounds, String> {
     let timeline = Timeline::of(catalog);
     let end = last.last.max(catalog.log_end().unwrap_or_default());
     let goal = |moment| match moment {
-        Moment::Latest => Goal::exactly(end),
-        Moment::Position(position) => Goal::exactly(position.min(end)),
-        Moment::WallMs(time_ms) => timeline.rough_goal(time_ms, end),
+        Moment::Latest => Ok(Goal::exactly(end)),
+        Moment::Position(position) => Ok(Goal::exactly(position.min(end))),
+        Moment::WallMs(time_ms) => timeline.rough_goal(catalog, time_ms, end),
     };
-    let since = goal(args.since.unwrap_or(Moment::Position(Index(0))));
-    let until = goal(args.until.unwrap_or(Moment::Latest));
+    let since = goal(args.since.unwrap_or(Moment::Position(Index(0))))?;
+    let until = goal(args.until.unwrap_or(Moment::Latest))?;
     match (args.since, args.until, timeline.points().next().zip(timeline.end_ms())) {
         (Some(Moment::WallMs(since_ms)), _, Some((_, end_ms)))
             if end_ms < since_ms && end <= since.from =>

@@ -97,6 +97,7 @@ fn extract(
     args: &ExtractArgs,
 ) -> Result<Extracted, Failure> {
     let catalog = reader.catalog;
+    super::clock_jumps::check(reader, &[(args.at, goal)])?;
     let mut replayer = reader.replay_for(goal)?;
     replayer.advance(goal, |_, _| Ok(()))?;
     let time_ms = match args.at {

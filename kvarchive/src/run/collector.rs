@@ -1,8 +1,8 @@
 //! Gathers the nodes' replies with log entries (*pages*) into the archive's log objects, and judges
 //! whether their times can be trusted. It does no I/O, and reads no clock.
 
-use raft::{EntryHeader, Index};
-use wire::LogPage;
+use raft::{EntryHeader, EntryKind, Index};
+use wire::{Command, LogPage};
 
 use crate::limits::{CLOCK_TOLERANCE_MS, CONTENT_LEN};
 use crate::name::{KeyTag, LogName};
@@ -122,7 +122,7 @@ impl Collector {
         for entry in entries {
             let is_past =
                 agreed_ms.is_some_and(|now_ms| entry.header.wall_ms <= now_ms + CLOCK_TOLERANCE_MS);
-            self.is_doubtful |= !self.follows_in_time(entry.header) || !is_past;
+            self.is_doubtful |= !self.follows_in_time(entry.header) || !is_past || is_jump(&entry);
             self.time_ms = self.time_ms.max(Some(entry.header.wall_ms));
             self.fingerprint = fingerprint(&entry.header);
             self.entries.extend_from_slice(entry.encoded);
@@ -185,6 +185,14 @@ impl Collector {
     }
 }
 
+/// Returns whether the entry records a jump of the nodes' clocks. By its times alone, a jump forward
+/// looks like an outage.
+fn is_jump(entry: &object::Entry<'_>) -> bool {
+    let payload = &entry.encoded[raft::ENTRY_HEADER_LEN..];
+    entry.header.kind == EntryKind::Command
+        && matches!(Command::decode(payload), Ok(Command::Clock(note)) if note.jump_ms != 0)
+}
+
 /// Returns a checksum of an entry's term, times and length, which is never 0. It reveals nothing of
 /// the entry's content.
 fn fingerprint(header: &EntryHeader) -> u32 {
@@ -193,7 +201,7 @@ fn fingerprint(header: &EntryHeader) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use raft::{EntryKind, Term};
+    use raft::Term;
 
     use super::*;
 

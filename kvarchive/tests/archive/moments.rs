@@ -103,6 +103,42 @@ fn a_slow_extract_shows_its_progress_only_on_a_terminal() {
     assert!(elsewhere.stderr.starts_with("standard output: "), "{elsewhere}");
 }
 
+/// The node and the archiver share a clock that is an hour behind, and is corrected while both are
+/// stopped. So they always agree, and the log alone would show an outage of an hour.
+#[test]
+fn a_time_from_before_a_jump_of_the_shared_clock_is_refused() {
+    if host::lacks("faketime", "a_time_from_before_a_jump_of_the_shared_clock") {
+        return;
+    }
+    let mut archive = Archive::unencrypted();
+    let mut behind = archive.program("env");
+    archive.fake_clock(&mut behind, "-1h");
+    let preload = behind.get_envs().find(|(name, _)| *name == "LD_PRELOAD").unwrap().1.unwrap();
+    let preload = format!("LD_PRELOAD={}", preload.display());
+    let wrapper = ["env", &preload, "FAKETIME=-1h", "FAKETIME_DONT_FAKE_MONOTONIC=1"];
+    let mut cluster = Cluster::start(1);
+    cluster.terminate(0);
+    archive.wrapper = wrapper.map(String::from).into();
+    cluster.nodes[0].wrapper.clone_from(&archive.wrapper);
+    cluster.start_all();
+    let mut writer = Writer::new(&cluster);
+    let archiver = archive.start(&cluster, "");
+    archive.wait_for_position(writer.write());
+    let position = writer.write();
+    let status = archive.wait_for_position(position);
+    let then = shown(time_ms(&status["restorable"][0]["to"]).unwrap());
+    archiver.stop();
+    cluster.terminate(0);
+
+    archive.wrapper.clear();
+    cluster.nodes[0].wrapper.clear();
+    cluster.start_all();
+    archive.catch_up(&cluster, "");
+    archive.expect_refusal(&format!("--at {then}"), 1, &["have jumped by 3", "a position"]);
+    archive.read("changes", &format!("--since {then}")).expect_code(1).expect_output(&["jumped"]);
+    writer.expect_all(&archive.extract(&format!("--at {position}")).unwrap());
+}
+
 #[test]
 fn an_archiver_whose_clock_is_wrong_prunes_nothing_and_its_log_restores_by_position_not_by_time() {
     if host::lacks("faketime", "an_archiver_whose_clock_is_wrong") {
