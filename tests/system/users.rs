@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tests::cli::CommandOutput;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, unique};
+use tests::{Cluster, host, unique};
 use wire::{AccessToken, Hello, Kind, Query, Refused, RefusedReason};
 
 /// Runs `kvcli` as the user with this token.
@@ -293,10 +293,9 @@ fn a_token_is_not_sent_to_another_machine_without_tls() {
     let dir = unique::directory();
     let file = dir.path().join("token");
     std::fs::write(&file, "x".repeat(64)).expect("a file");
-    // An address for documentation, which nobody has.
     let ran = CommandOutput::kvcli([
         "--endpoints",
-        "192.0.2.1",
+        host::UNROUTABLE,
         "--token-file",
         file.to_str().expect("text"),
         "get",
