@@ -176,6 +176,9 @@ pub enum BatchDamage {
     /// The body's checksum is wrong. The header still tells which entries it had.
     #[error("bad batch body")]
     Body,
+    /// The batch is intact, but the trailer from which it could be rebuilt is not.
+    #[error("bad batch trailer")]
+    Trailer,
     /// Bytes after the last batch, where there should be an end mark.
     #[error("bytes that are not a batch")]
     Garbage,

@@ -14,7 +14,8 @@ use crate::log::batch::{self, BATCH_HEADER_LEN, BatchHeader, SegmentBatches, rea
 use crate::log::segment::{
     HeaderError, SEGMENT_HEADER_LEN, SegmentHeader, SegmentName, list_segments,
 };
-use crate::snapshot::files::{DAMAGED, load};
+use crate::snapshot::files::DAMAGED;
+use crate::snapshot::survey::load;
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotMeta, parse_snapshot_name};
 
 /// An item that [`inspect`] has found in a data directory. Items are reported file by file, in the
@@ -195,7 +196,7 @@ fn snapshots(
         match (parse_snapshot_name(&name).filter(|last| newest == Some(*last)), cluster_id) {
             (Some(last), Some(cluster_id)) => {
                 let mut header_seen = false;
-                let result = load(disk, cluster_id, last, |meta, content| {
+                let result = load(disk, cluster_id, last, None, |meta, content| {
                     if !std::mem::replace(&mut header_seen, true) {
                         visit(Record::Snapshot {
                             file: &file,

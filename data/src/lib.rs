@@ -7,11 +7,12 @@
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
 //!
 //! After a crash the log has every batch whose sync had returned, and the next one as a whole or
-//! not at all. Damage before the last batch is never cut off: the store skips it, or asks for a
-//! refill. Term, vote and the reach of the log are also kept outside the log, in [`Promised`].
+//! not at all. One damaged block of a batch or snapshot is rebuilt from parity. Larger damage that
+//! is known to be synced is never cut off: the store skips it, or asks for a refill. Term, vote and
+//! the reach of the log are also kept outside the log, in [`Promised`].
 //! After a failed write or sync every call on the [`Store`] fails: the process must stop, and its
 //! next start makes the end of the log durable before raft sees it. The module docs of `recovery`
-//! give the reasons, and the one remaining risk.
+//! give the reasons.
 //!
 //! A snapshot is a file that gets its name only when it is complete and synced. Its content is up
 //! to the caller. The log can be compacted only up to the end of a snapshot. A full disk may abort
@@ -78,11 +79,12 @@ mod error;
 pub mod fake;
 mod header; // the header of segments and snapshots
 pub mod limits;
+mod parity; // the XOR of blocks
 
 pub use directory::identity::{Identity, InitialMember, cluster_id, read_identity};
 pub use directory::init::{has_state, init, init_empty, undo_init};
 pub use directory::lock::{LockError, LockGuard, lock};
-pub use directory::promised::{Promised, Roster};
+pub use directory::promised::{Cut, Integrity, Promised, Roster};
 pub use directory::replacement::{finish_replacement, replace};
 pub use disk::real::RealDisk;
 pub use disk::usage::{CallTotals, DiskCall, DiskUsage};
@@ -96,7 +98,7 @@ pub use log::batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
 pub use log::salt::Salt;
 pub use log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 pub use recovery::{Recovered, verify};
-pub use snapshot::files::{SnapshotLoader, newest_snapshot_len};
+pub use snapshot::survey::{SnapshotLoader, newest_snapshot_len};
 pub use snapshot::{
     SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta,
     snapshot_path,

@@ -3,14 +3,14 @@
 /// Longest body of a batch, in bytes, and so the longest save. kvnode gathers up to 16 MiB
 /// (`UNSAVED_BYTES_MAX`) and one more append while another save is running; the rest is reserve.
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
-/// Smallest segment, in bytes: each batch takes a block, and each new segment some syncs. The first
+/// Smallest segment, in bytes: each batch takes two blocks, and each new segment some syncs. The first
 /// segment has this length, so that `init` is fast.
 pub const SEGMENT_LEN_MIN: u64 = 64 << 10;
 /// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment
 /// into memory.
 pub const SEGMENT_LEN_MAX: u64 = 64 << 20;
 const _: () = assert!(
-    BATCH_BODY_LEN_MAX as u64 + (64 << 10) < SEGMENT_LEN_MAX,
+    BATCH_BODY_LEN_MAX as u64 + (128 << 10) < SEGMENT_LEN_MAX,
     "the longest batch fits in a segment"
 );
 /// The maximum factor by which a segment is longer than the previous one. The next one is filled

@@ -7,3 +7,4 @@ pub(crate) mod replay_cache; // segments that a start has read, and will apply
 pub(crate) mod salt; // tells new batches from old bytes
 pub(crate) mod segment; // a file of batches
 pub(crate) mod spare; // the next segment, prepared in advance
+pub(crate) mod trailer; // rebuilds a damaged block of a batch

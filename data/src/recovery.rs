@@ -7,7 +7,8 @@
 //!
 //! | found | it is | then |
 //! |---|---|---|
-//! | bad bytes beyond that offset, and no batch after them | a torn write | they are cut off |
+//! | one bad block in a batch or its trailer | torn or damaged | it is rebuilt: keeping a batch is always safe |
+//! | other bad bytes beyond that offset, and no batch after them | probably a torn write | the cut is recorded, and they are cut off |
 //! | anything in later segments | unused | they are prepared again |
 //! | other damage, but an intact snapshot and the intact batches make the whole log | harmless | it is skipped, and the running store repairs it |
 //! | any other damage | a loss | the files are set aside, and the log begins anew, with a floor |
@@ -17,12 +18,13 @@
 //! write of `promised` sets the floor and switches to the new log, so a crash leaves the old log or
 //! both.
 //!
-//! Nothing that was acknowledged is written again. Instead the last segment is synced first, and
-//! then read from the disk itself.
+//! No intact block that was acknowledged is written again. Instead the last segment is synced
+//! first, and then read from the disk itself.
 //!
-//! **The remaining risk.** The offset in `promised` lags behind the log. If the last batches beyond
-//! it are destroyed between a crash and the next start, they are cut off like a torn write,
-//! although they may have been acknowledged.
+//! **The cut.** The offset in `promised` lags behind the log. So if several blocks beyond it are
+//! destroyed after a crash, they look like a torn write, although they may have been acknowledged.
+//! Recovery cannot decide that. It records a [`Cut`] before it erases the evidence, and raft then
+//! asks the other voters: see `raft::Raft::set_cut`.
 //!
 //! **Where the log begins.** At entry 1, after a base batch, or, after compaction, with the oldest
 //! segment. In the last case the term of the entry before the first is unknown, unless a snapshot
@@ -35,31 +37,34 @@
 //! the snapshot had got its name and before the base batch, and the snapshot is installed now. If
 //! the log begins after the snapshot's end, entries are missing: damage.
 
-mod replay;
+mod reader; // finds the intact batches
+mod replay; // makes a log of them
 
 use std::collections::VecDeque;
 use std::io;
 
 use raft::{CoverageMarks, EntryId, EntryMeta, HardState, Index};
-use replay::{LogStart, Replay};
+use reader::LogReader;
+use replay::LogStart;
 
 use crate::directory::identity::Identity;
-use crate::directory::promised::{PROMISED, Promised};
+use crate::directory::promised::{Cut, PROMISED, Promised};
 use crate::directory::replacement::NEW;
 use crate::disk::garbage::TEMPORARY;
-use crate::disk::{Disk, is_lost, salvage};
-use crate::error::{BatchDamage, Damage, Missing, OpenError};
-use crate::limits::{BLOCK_LEN, SEGMENT_LEN_MAX};
-use crate::log::batch::{self, BatchFields, BatchHeader, SegmentBatches, read_batches};
+use crate::disk::{Disk, is_lost};
+use crate::error::{Missing, OpenError};
+use crate::limits::BLOCK_LEN;
+use crate::log::batch::BatchFields;
 use crate::log::free_segments::{FreeSegments, without_suffix};
 use crate::log::replay_cache::ReplayCache;
 use crate::log::salt::Salt;
 use crate::log::segment::{
-    HeaderError, LOG_DIR, Place, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName,
-    list_segments,
+    LOG_DIR, Place, SEGMENT_START_LEN, Segment, SegmentHeader, SegmentName, list_segments,
 };
 use crate::log::spare::Spare;
-use crate::snapshot::files::{self, DAMAGED, SnapshotFiles, SnapshotLoader, Snapshots, open_error};
+use crate::log::trailer::Rebuilt;
+use crate::snapshot::files::{DAMAGED, Snapshots, open_error};
+use crate::snapshot::survey::{self, SnapshotFiles, SnapshotLoader};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, snapshot_path};
 use crate::store::{Notice, Repairs};
 
@@ -189,6 +194,10 @@ pub(crate) fn recover(
         disk.rename(&path, &(path.clone() + DAMAGED)).map_err(open_error(&path))?;
         repairs.found(damage.to_string());
     }
+    if let Some(damage) = found.mended_damage() {
+        coverage.mark("a block of a snapshot is rebuilt at start");
+        repairs.found(damage);
+    }
     let newest = found.newest;
     let snapshots = Snapshots::open(disk, identity.cluster_id, found)?;
     remove_garbage(disk)?;
@@ -199,6 +208,16 @@ pub(crate) fn recover(
         log = LogReader::read(disk, &promised, ReplayCache::default())?;
         holds_snapshot = true;
     }
+    for (segment, rebuilt) in &log.rebuilt {
+        coverage.mark("a block of the log is rebuilt at start");
+        write_rebuilt(disk, *segment, rebuilt, &promised, &mut repairs)?;
+    }
+    if log.has_tail() {
+        coverage.mark("a torn batch is truncated at start");
+        let segment = promised.segment.name;
+        repairs.notices.push(Notice::TailCut { segment, offset: log.end });
+        record_cut(disk, identity, &mut promised, log.replay.log_end().last_index)?;
+    }
     for (segment, damage) in log.skipped {
         coverage.mark("damage is skipped at start");
         repairs.found_in_log(segment, damage);
@@ -206,10 +225,6 @@ pub(crate) fn recover(
     let SegmentHeader { name, size, salt, .. } = promised.segment;
     let file = disk.open(&name.path()).map_err(io_error(name))?;
     let used = log.end;
-    if log.gap.is_some() {
-        coverage.mark("a torn batch is truncated at start");
-        repairs.notices.push(Notice::TailCut { segment: name, offset: used });
-    }
     let mut current = Segment { header: promised.segment, file };
     if log.file_len < size {
         current.header.size = used; // a file that was cut gets no more batches
@@ -217,6 +232,9 @@ pub(crate) fn recover(
     if used < current.header.size {
         // Write the end mark again, which also cuts off a torn batch.
         let mark = salt.end_mark(size - used);
+        for offset in &log.remains {
+            current.file.write_tail(*offset, &[&[0; BLOCK_LEN]]).map_err(io_error(name))?;
+        }
         current
             .file
             .write_tail(used, &[mark, &[0; BLOCK_LEN][mark.len()..]])
@@ -249,6 +267,44 @@ pub(crate) fn recover(
     })
 }
 
+/// Writes and syncs blocks of a segment that were rebuilt in memory, and reports them.
+fn write_rebuilt(
+    disk: &mut dyn Disk,
+    segment: SegmentName,
+    rebuilt: &Rebuilt,
+    promised: &Promised,
+    repairs: &mut Repairs,
+) -> Result<(), OpenError> {
+    let offset = rebuilt.offset as u64;
+    disk.open(&segment.path())
+        .and_then(|file| file.write_at(offset, &rebuilt.blocks).and_then(|()| file.sync()))
+        .map_err(io_error(segment))?;
+    // Only damage to bytes that are known to be synced counts against the disk.
+    if (segment, offset) < (promised.segment.name, promised.offset) {
+        repairs.found(format!("{segment}: bad block at offset {offset}"));
+    } else {
+        repairs.notices.push(Notice::TailRebuilt { segment, offset });
+    }
+    Ok(())
+}
+
+/// Records durably that bytes after the entry `after` are about to be cut off, unless they cannot
+/// have been acknowledged: the stop was clean, or no term has had a leader yet.
+fn record_cut(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    promised: &mut Promised,
+    after: Index,
+) -> Result<(), OpenError> {
+    let term = promised.hard_state.term;
+    if promised.is_closed || term.0 == 0 {
+        return Ok(());
+    }
+    let after = promised.integrity.cut.map_or(after, |earlier| earlier.after.min(after));
+    promised.integrity.cut = Some(Cut { after, term });
+    promised.write(disk, identity).map_err(open_error(PROMISED[0]))
+}
+
 /// Replaces a damaged log with an empty one that begins after `base`. Records `floor`, the last
 /// entry that the old log may have had, in the metadata file `promised`.
 fn start_empty_log(
@@ -273,7 +329,7 @@ fn start_empty_log(
         .map_err(io_error(name))?;
     promised.first = name;
     promised.segment = header;
-    promised.offset = BLOCK_LEN as u64;
+    promised.offset = SEGMENT_START_LEN;
     promised.last = base;
     promised.floor = Some(floor);
     promised.write(disk, identity).map_err(open_error(PROMISED[0]))
@@ -354,7 +410,7 @@ fn survey(
     replay_bytes: u64,
     loader: &mut dyn SnapshotLoader,
 ) -> Result<Survey, OpenError> {
-    let (found, bad_snapshots) = files::survey(disk, promised.segment.cluster_id, loader)?;
+    let (found, bad_snapshots) = survey::survey(disk, promised.segment.cluster_id, loader)?;
     let snapshot = found.newest.map(|newest| newest.meta.last);
     let replay_cache = ReplayCache::new(snapshot.unwrap_or_default().index, replay_bytes);
     let mut log = LogReader::read(disk, promised, replay_cache)?;
@@ -384,234 +440,8 @@ fn survey(
     Ok(Survey { holds_snapshot: loss.is_none() && settled?, log, found, bad_snapshots, loss })
 }
 
-/// A run of consecutive intact entries in a log that may have gaps.
-struct LogPart {
-    /// The index before the first entry of the run.
-    base: Index,
-    last: Index,
-}
-
-/// Reads all intact batches. After a gap, the log begins with the next one.
-struct LogReader {
-    replay: Replay,
-    replay_cache: ReplayCache,
-    oldest: SegmentName,
-    /// The first damage after the last intact batch.
-    gap: Option<String>,
-    /// Whether the damage in `gap` cannot be a torn write, because a valid header follows it.
-    is_gap_synced: bool,
-    /// A description of the last damage in which entries may have been lost.
-    broken_by: Option<String>,
-    /// The runs of intact entries that precede each damaged stretch of the log.
-    parts: Vec<LogPart>,
-    /// All damage before the last intact batch, with the last segment that it concerns.
-    skipped: Vec<(SegmentName, String)>,
-    // The next five fields describe the last segment.
-    is_last_missing: bool,
-    file_len: u64,
-    /// The offset at which the last intact batch of the last segment ends.
-    end: u64,
-    /// The offset at which the last batch with a valid header ends, even if its body is bad.
-    headers_end: u64,
-    has_end_mark: bool,
-    /// The most up-to-date entry that the log is known to have had, according to the metadata file
-    /// `promised` or a later batch header.
-    reached: EntryId,
-}
-
-impl LogReader {
-    fn read(
-        disk: &mut dyn Disk,
-        promised: &Promised,
-        replay_cache: ReplayCache,
-    ) -> Result<LogReader, OpenError> {
-        let last = promised.segment.name;
-        let mut names = list_segments(disk).map_err(open_error(LOG_DIR))?;
-        let is_last_missing = !names.contains(&last);
-        names.retain(|name| (promised.first..last).contains(name));
-        names.push(last);
-        let begin = match names[0] {
-            SegmentName::FIRST => LogStart::After(EntryId::default()),
-            _ => LogStart::Unknown,
-        };
-        let mut log = LogReader {
-            replay: Replay::new(begin),
-            replay_cache,
-            oldest: names[0],
-            gap: None,
-            is_gap_synced: false,
-            broken_by: None,
-            parts: Vec::new(),
-            skipped: Vec::new(),
-            is_last_missing,
-            file_len: 0,
-            end: 0,
-            headers_end: 0,
-            has_end_mark: false,
-            reached: promised.last,
-        };
-        let mut bytes = Vec::new();
-        let mut expected = log.oldest;
-        for name in names {
-            if expected < name {
-                log.damaged(expected, 0, Damage::Missing);
-            }
-            expected = name.next();
-            salvage(disk, &name.path(), 0, SEGMENT_LEN_MAX, &mut bytes).map_err(io_error(name))?;
-            log.segment(name, &mut bytes, promised)?;
-            // Later batches will overwrite the rest of the last segment.
-            bytes.truncate(to_usize(log.end));
-            log.replay_cache.offer(name, log.replay.log_end().last_index, &mut bytes);
-        }
-        Ok(log)
-    }
-
-    fn segment(
-        &mut self,
-        name: SegmentName,
-        bytes: &mut Vec<u8>,
-        promised: &Promised,
-    ) -> Result<(), OpenError> {
-        self.file_len = bytes.len() as u64;
-        self.end = 0;
-        self.headers_end = 0;
-        let is_last = name == promised.segment.name;
-        let header = match SegmentHeader::decode_head(bytes, promised.segment.cluster_id, name) {
-            Err(HeaderError::Version(version)) => {
-                return Err(OpenError::Version { segment: name, version });
-            }
-            found if is_last => {
-                if found != Ok(promised.segment) {
-                    self.damaged(
-                        name,
-                        0,
-                        if self.is_last_missing { Damage::Missing } else { Damage::SegmentHeader },
-                    );
-                }
-                promised.segment
-            }
-            Err(HeaderError::Damaged(damage)) => {
-                self.damaged(name, 0, damage);
-                return Ok(());
-            }
-            Ok(header) => header,
-        };
-        if self.file_len < header.size {
-            self.skipped.push((
-                name,
-                corrupt(name, self.file_len, Damage::Length { expected: header.size }).to_string(),
-            ));
-        }
-        // Pad a truncated file and restore a damaged header, so that the intact batches can be
-        // read.
-        bytes.resize(to_usize(header.size), 0);
-        bytes[..SEGMENT_HEADER_LEN].copy_from_slice(&header.encode());
-
-        let mut next = Some(SEGMENT_HEADER_LEN as u64);
-        while let Some(from) = next {
-            let SegmentBatches { batches, end, bad } = read_batches(bytes, to_usize(from), &header);
-            for (offset, batch) in &batches {
-                self.batch(name, *offset, batch, batch_bytes(bytes, *offset, batch));
-            }
-            for (offset, batch) in
-                batches.into_iter().chain(bad.and_then(|bad| Some((end, bad.header?))))
-            {
-                self.headers_end = offset + batch.batch_len();
-                if is_last && promised.offset <= offset && self.reached.rank() < batch.last().rank()
-                {
-                    self.reached = batch.last();
-                }
-            }
-            let Some(bad) = bad else { break };
-            self.damaged(name, end, Damage::Batch(bad.damage));
-            self.is_gap_synced |= bad.next_offset.is_some();
-            next = bad.next_offset;
-        }
-        let rest = bytes.get(to_usize(self.headers_end)..).unwrap_or_default();
-        self.has_end_mark = rest.starts_with(header.salt.end_mark(rest.len() as u64));
-        Ok(())
-    }
-
-    /// Returns the run of entries that were read since the last gap.
-    fn part(&self) -> LogPart {
-        LogPart { base: self.replay.begin.base_index(), last: self.replay.log_end().last_index }
-    }
-
-    fn damaged(&mut self, segment: SegmentName, offset: u64, damage: Damage) {
-        self.gap.get_or_insert_with(|| corrupt(segment, offset, damage).to_string());
-    }
-
-    fn batch(&mut self, segment: SegmentName, offset: u64, header: &BatchHeader, bytes: &[u8]) {
-        // A gap without entries is harmless. An empty batch names the last entry, and a node
-        // replaces no entries of its present term.
-        let last_term =
-            if header.entry_count == 0 { header.last_entry_term } else { header.hard_state.term };
-        let continues = (header.first_index.prev(), last_term)
-            == (self.replay.log_end().last_index, self.replay.last_entry_term());
-        let mut is_broken = self.gap.is_some() && !continues;
-        if !is_broken && let Err(inconsistency) = self.replay.batch(segment, offset, header, bytes)
-        {
-            self.damaged(segment, offset, Damage::Inconsistency(inconsistency));
-            is_broken = true;
-        }
-        if is_broken {
-            self.parts.push(self.part());
-            self.replay = Replay::new(LogStart::Unknown);
-            self.broken_by = self.gap.clone();
-            self.is_gap_synced = true;
-            if self.replay.batch(segment, offset, header, bytes).is_err() {
-                self.replay = Replay::new(LogStart::Unknown);
-                return;
-            }
-        }
-        if let Some(damage) = self.gap.take() {
-            self.skipped.push((segment, damage));
-        }
-        self.end = offset + header.batch_len();
-        self.is_gap_synced = false;
-    }
-
-    /// Returns a description of the damage at the end of the log, unless a torn write explains it.
-    fn damage_at_end(&self, promised: &Promised) -> Option<String> {
-        // A batch that fills its segment needs no end mark, so none is missing if the cut is within
-        // that batch.
-        let lacks_end =
-            !self.has_end_mark || self.gap.is_some() && self.file_len < self.headers_end;
-        let is_cut_off = self.file_len < promised.segment.size && lacks_end && !promised.is_closed;
-        let ends_early = || {
-            corrupt(promised.segment.name, self.end, Damage::Batch(BatchDamage::Garbage))
-                .to_string()
-        };
-        (self.end < promised.offset || self.is_gap_synced || is_cut_off)
-            .then(|| self.gap.clone().unwrap_or_else(ends_early))
-    }
-
-    /// Returns the most up-to-date entry that this node may have acknowledged.
-    fn floor(&self, promised: &Promised) -> EntryId {
-        let knows_end =
-            promised.is_closed || promised.offset <= self.headers_end && self.has_end_mark;
-        // Term 0 has no leader, so nothing was acknowledged in it.
-        let knows_end = knows_end || promised.hard_state.term.0 == 0;
-        let last = if knows_end { self.reached } else { EntryId::end_of(promised.hard_state.term) };
-        promised.floor.filter(|earlier| last.rank() < earlier.rank()).unwrap_or(last)
-    }
-}
-
-fn corrupt(segment: SegmentName, offset: u64, damage: Damage) -> OpenError {
-    OpenError::Corrupt { segment, offset, damage }
-}
-
 fn io_error(segment: SegmentName) -> impl Fn(io::Error) -> OpenError {
     move |source| OpenError::Io { file: segment.path(), source }
-}
-
-fn batch_bytes<'a>(segment: &'a [u8], offset: u64, header: &BatchHeader) -> &'a [u8] {
-    &segment[to_usize(offset)..][..batch::BATCH_HEADER_LEN + header.body_len as usize]
-}
-
-/// Converts an offset or length within data that is in memory, and so always fits.
-fn to_usize(number: u64) -> usize {
-    usize::try_from(number).expect("it is within what is in memory")
 }
 
 #[cfg(test)]

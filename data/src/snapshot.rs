@@ -27,6 +27,8 @@
 //! unfinished files. An incomplete file with a final name is damage.
 
 pub(crate) mod files; // the snapshot files of a node
+pub(crate) mod parity; // rebuilds a damaged block of a snapshot
+pub(crate) mod survey; // finds and loads the newest one at a start
 
 use byteorder::{LE, ReadBytesExt};
 use crc32c::crc32c_append;
@@ -47,6 +49,15 @@ struct ChunkHeader {
     /// The length of the chunk's body, with the bit `LAST_CHUNK` set in the last chunk.
     len_field: u32,
     crc: u32,
+}
+
+impl ChunkHeader {
+    /// Decodes the header at the start of `bytes`, or returns `None` if they are too short.
+    fn decode(mut bytes: &[u8]) -> Option<ChunkHeader> {
+        let len_field = bytes.read_u32::<LE>().ok()?;
+        let crc = bytes.read_u32::<LE>().ok()?;
+        Some(ChunkHeader { len_field, crc })
+    }
 }
 
 fn body_len(len_field: u32) -> usize {
@@ -128,6 +139,14 @@ fn chunk_crc(
 ) -> u32 {
     let initial = location_crc(cluster_id, &[last.index.0, last.term.0, offset]);
     crc32c_append(crc32c_append(initial, &len_field.to_le_bytes()), body)
+}
+
+/// Returns whether `bytes` begin with an intact chunk for `offset` in the snapshot up to `last`.
+fn is_chunk(cluster_id: ClusterId, last: EntryId, offset: u64, bytes: &[u8]) -> bool {
+    ChunkHeader::decode(bytes).is_some_and(|ChunkHeader { len_field, crc }| {
+        let body = bytes[CHUNK_HEADER_LEN..].get(..body_len(len_field));
+        body.is_some_and(|body| chunk_crc(cluster_id, last, offset, len_field, body) == crc)
+    })
 }
 
 fn encode_header(cluster_id: ClusterId, meta: &SnapshotMeta) -> [u8; SNAPSHOT_HEADER_LEN] {
@@ -311,6 +330,11 @@ impl SnapshotDecoder {
         self.offset + self.pending.len() as u64
     }
 
+    /// The number of bytes in the header and the chunks that were found intact.
+    fn verified_len(&self) -> u64 {
+        self.offset
+    }
+
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -329,10 +353,7 @@ impl SnapshotDecoder {
 
     /// Returns the length field and the checksum of the pending chunk, once both have arrived.
     fn chunk_header(&self) -> Option<ChunkHeader> {
-        let mut fields = &self.pending[..];
-        let len_field = fields.read_u32::<LE>().ok()?;
-        let crc = fields.read_u32::<LE>().ok()?;
-        Some(ChunkHeader { len_field, crc })
+        ChunkHeader::decode(&self.pending)
     }
 
     /// Decodes the pending header or chunk, if it is complete.

@@ -28,18 +28,19 @@ use crate::disk::usage::DiskUsage;
 use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
-    BATCH_BODY_LEN_MAX, BLOCK_LEN, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT,
-    READ_AHEAD_LEN_MAX, READ_LEN_MAX, REPLAY_BYTES_DEFAULT, SEGMENT_LEN_MAX,
+    BATCH_BODY_LEN_MAX, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT, READ_AHEAD_LEN_MAX,
+    READ_LEN_MAX, REPLAY_BYTES_DEFAULT, SEGMENT_LEN_MAX,
 };
 use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
 use crate::log::free_segments::FreeSegments;
 use crate::log::replay_cache::ReplayCache;
 use crate::log::salt::Salt;
-use crate::log::segment::{Place, Segment, SegmentName, segment_len};
+use crate::log::segment::{Place, SEGMENT_START_LEN, Segment, SegmentName, segment_len};
 use crate::log::spare::Spare;
 use crate::recovery::{Recovered, Recovery, recover};
-use crate::snapshot::files::{SnapshotLoader, Snapshots, is_no_space};
+use crate::snapshot::files::{Snapshots, is_no_space};
+use crate::snapshot::survey::SnapshotLoader;
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 
 /// Encoded length of term and vote, as counted by `log_bytes`.
@@ -616,6 +617,14 @@ impl Store {
         InMemory { newest_from, loaded: self.loaded.indexes() }
     }
 
+    /// Returns whether the written entry at `index` is known to have other bytes than `encoded`.
+    /// It compares checksums, and reads nothing.
+    pub fn differs(&self, index: Index, encoded: &[u8]) -> bool {
+        let is_written =
+            self.base.index < index && index <= self.written_last() && index < self.first_unsaved();
+        is_written && self.places[self.position(index)].crc != crc32c::crc32c(encoded)
+    }
+
     /// Returns one encoded entry, if it is in memory.
     fn cached_entry(&self, index: Index) -> Option<&[u8]> {
         self.cache.get(index).or_else(|| self.loaded.get(index))
@@ -624,6 +633,11 @@ impl Store {
     /// Moves the coverage marks hit since the last call to `out`.
     pub fn take_coverage(&mut self, out: &mut Vec<&'static str>) {
         self.coverage.take(out);
+    }
+
+    /// Returns the segment and the offset at which the last written batch ends.
+    pub fn end(&self) -> (SegmentName, u64) {
+        (self.current.header.name, self.used)
     }
 
     /// Length of the last batch, in bytes.
@@ -703,7 +717,7 @@ impl Store {
         self.put_batch(fields, entry_count)?;
         let status =
             self.current.file.start_sync().map_err(io_error(self.current.header.name, "sync"))?;
-        if status == SyncStatus::Pending && self.used <= BLOCK_LEN as u64 + self.last_batch_len {
+        if status == SyncStatus::Pending && self.used <= SEGMENT_START_LEN + self.last_batch_len {
             self.coverage.mark("the first batch of a segment is not durable yet");
         }
         Ok(status)
@@ -835,7 +849,7 @@ impl Store {
     /// batch.
     fn next_segment_capacity(&self, batch_len: u64) -> u64 {
         let long_len = (LONG_SEGMENT_FACTOR * self.segment_len.max(batch_len)).min(SEGMENT_LEN_MAX)
-            - BLOCK_LEN as u64;
+            - SEGMENT_START_LEN;
         let is_worth_it = HUGE_BATCH_LEN.min(self.segment_len) < batch_len
             && !self.spare.is_ready_for(batch_len)
             && self.disk.free_bytes().is_none_or(|free| LONG_SEGMENTS_FREE_MIN * long_len < free);
@@ -883,7 +897,7 @@ impl Store {
             .begin(self.identity.cluster_id, salt, &self.empty_batch())
             .map_err(io_error(name, "write"))?;
         self.spare = Spare::after(&self.current.header, self.segment_len);
-        self.used = BLOCK_LEN as u64;
+        self.used = SEGMENT_START_LEN;
         let segment = self.current.header;
         let offset = self.used;
         self.recorded.segment = self.change_record(|promised| {

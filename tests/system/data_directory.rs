@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 
+use data::limits::BLOCK_LEN;
 use nix::sys::signal::Signal;
 use tests::cli::CommandOutput;
 use tests::wait::WAIT_MAX;
@@ -174,6 +175,31 @@ fn a_node_at_another_nodes_address_is_refused() {
     });
 }
 
+/// Overwrites `blocks` blocks of a log with zeros, from the first one that has `text`. Returns the
+/// path of that segment.
+fn destroy(log: &Path, text: &[u8], blocks: usize) -> String {
+    for (path, mut bytes) in contents(log) {
+        if let Some(place) = bytes.windows(text.len()).position(|window| window == text) {
+            bytes[place - place % BLOCK_LEN..][..blocks * BLOCK_LEN].fill(0);
+            std::fs::write(&path, bytes).expect("damaged");
+            return path;
+        }
+    }
+    panic!("the text is not in the log")
+}
+
+#[test]
+fn a_sole_voter_rebuilds_a_destroyed_block_of_its_last_write() {
+    let mut cluster = Cluster::start(1);
+    cluster.kvcli(["put", "k", "older"]).expect_code(0);
+    cluster.kvcli(["put", "k", "acknowledged"]).expect_code(0);
+    cluster.kill(0);
+    destroy(&cluster.nodes[0].data_dir.join("log"), b"acknowledged", 1);
+    cluster.start_node(0);
+    cluster.wait_healthy();
+    assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"acknowledged");
+}
+
 #[test]
 fn a_sole_voter_that_has_lost_entries_exits_65_and_says_which() {
     let mut cluster = Cluster::start(1);
@@ -182,17 +208,8 @@ fn a_sole_voter_that_has_lost_entries_exits_65_and_says_which() {
     }
     cluster.signal(0, Signal::SIGTERM);
     assert_eq!(cluster.wait_end(0).code(), Some(0));
-    // Flip one bit in the middle of acknowledged entries.
     let log = cluster.nodes[0].data_dir.join("log");
-    let mut damaged = None;
-    for (path, mut bytes) in contents(&log) {
-        if let Some(place) = bytes.windows(8).position(|window| window == b"value-10") {
-            bytes[place] ^= 1;
-            std::fs::write(&path, bytes).expect("damaged");
-            damaged = Some(path);
-        }
-    }
-    let damaged = damaged.expect("the value is in the log");
+    let damaged = destroy(&log, b"value-10", 2);
     let file = Path::new(&damaged).file_name().expect("a name").to_string_lossy().into_owned();
     let before = contents(&log);
     let ran = run(&cluster.nodes[0].data_dir.clone(), &[]).expect_code(65);

@@ -10,13 +10,14 @@ use std::io;
 use raft::{EntryHeader, EntryId, HardState, Index};
 
 use crate::directory::identity::{IDENTITY, IDENTITY_COPY, INIT_IDENTITY, Identity};
-use crate::directory::promised::{PROMISED, Promised, Roster};
+use crate::directory::promised::{Integrity, PROMISED, Promised, Roster};
 use crate::disk::{Disk, exists, list_existing, remove_existing};
 use crate::error::{InitError, OpenError};
-use crate::limits::BLOCK_LEN;
 use crate::log::batch::{BatchFields, BatchKind};
 use crate::log::salt::Salt;
-use crate::log::segment::{LOG_DIR, Segment, SegmentHeader, SegmentName, list_segments};
+use crate::log::segment::{
+    LOG_DIR, SEGMENT_START_LEN, Segment, SegmentHeader, SegmentName, list_segments,
+};
 use crate::snapshot::SNAPSHOT_DIR;
 
 /// The metadata files that `init` creates in addition to `identity`.
@@ -139,10 +140,11 @@ fn create_log(
         hard_state: beginning.hard_state,
         first: header.name,
         segment: header,
-        offset: BLOCK_LEN as u64,
+        offset: SEGMENT_START_LEN,
         last: EntryId { index: beginning.first_index.prev(), term: beginning.last_entry_term },
         is_closed: false,
         floor: None,
+        integrity: Integrity::default(),
         starts: Vec::new(),
         roster: Roster { is_sole_voter, bytes: Vec::new() },
     };

@@ -21,6 +21,10 @@
 //! |    104 |    8 | flags      | 1: the log ends with `last`; 2: sole voter; 4: `segment` is recycled |
 //! |    112 |    8 | count      | then as many starts: number (8), incarnation (8)                     |
 //! |      - |    - | roster     | the rest                                                             |
+//!
+//! With flag 8 an [`Integrity`] follows the `len` bytes, where a reader that does not know the flag
+//! ignores it: a CRC-32C (4) that continues `crc`, and then the cut's index and term, `unverified_after`
+//! and `contradicted_at` (8 each). An index is stored plus one, and as 0 if there is none.
 
 use std::io;
 
@@ -30,7 +34,7 @@ use raft::{EntryId, HardState, Incarnation, Index, NodeId, Start, Term};
 
 use crate::checksum::location_crc;
 use crate::directory::identity::Identity;
-use crate::disk::{Disk, salvage};
+use crate::disk::{Disk, open_or_create, salvage};
 use crate::error::OpenError;
 use crate::limits::{BLOCK_LEN, PROMISED_LEN_MAX};
 use crate::log::salt::Salt;
@@ -42,6 +46,7 @@ pub(crate) const PROMISED: [&str; 2] = ["promised", "promised.copy"];
 const FLAG_CLOSED: u64 = 1;
 const FLAG_SOLE_VOTER: u64 = 2;
 const FLAG_RECYCLED: u64 = 4;
+const FLAG_INTEGRITY: u64 = 8;
 
 /// The content of the file `promised`: the facts that must survive any damage to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,8 +69,63 @@ pub struct Promised {
     /// The last entry that the log had before damage destroyed entries, or `None` once the log has
     /// caught up with it again. See `raft::Raft::set_floor`.
     pub floor: Option<EntryId>,
+    pub integrity: Integrity,
     pub(crate) starts: Vec<Start>,
     pub roster: Roster,
+}
+
+/// The reasons to doubt that a log and its cluster have the same entries. Usually there are none.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Integrity {
+    /// The end of the log that recovery has cut off, until a leader has caught the node up.
+    pub cut: Option<Cut>,
+    /// The last entry before a cut, if the node then had to take part in an election without
+    /// knowing whether it had acknowledged later ones.
+    pub unverified_after: Option<Index>,
+    /// An entry of this node for which a leader has another one, although it was committed.
+    pub contradicted_at: Option<Index>,
+}
+
+/// The place at which recovery has cut off bytes that it could not rebuild. They were probably a
+/// torn write, but may have been acknowledged entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cut {
+    /// The last entry that was left.
+    pub after: Index,
+    /// The node's term, and so the highest that the lost entries can have.
+    pub term: Term,
+}
+
+impl Integrity {
+    const LEN: usize = 4 * size_of::<u64>();
+
+    fn encode(&self) -> Vec<u8> {
+        let number = |index: Option<Index>| index.map_or(0, |index| index.0 + 1);
+        let numbers = [
+            number(self.cut.map(|cut| cut.after)),
+            self.cut.map_or(0, |cut| cut.term.0),
+            number(self.unverified_after),
+            number(self.contradicted_at),
+        ];
+        numbers.into_iter().flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// Decodes the checksum and the fields that follow a record whose checksum is `record_crc`.
+    fn decode(mut bytes: &[u8], record_crc: u32) -> Option<Integrity> {
+        let crc = bytes.read_u32::<LE>().ok()?;
+        let mut fields = bytes
+            .get(..Integrity::LEN)
+            .filter(|fields| crc32c_append(record_crc, fields) == crc)?;
+        let mut numbers = [0; 4];
+        fields.read_u64_into::<LE>(&mut numbers).ok()?;
+        let [after, term, unverified_after, contradicted_at] = numbers;
+        let index = |number: u64| number.checked_sub(1).map(Index);
+        Some(Integrity {
+            cut: index(after).map(|after| Cut { after, term: Term(term) }),
+            unverified_after: index(unverified_after),
+            contradicted_at: index(contradicted_at),
+        })
+    }
 }
 
 /// The facts about its cluster's members that a node must know even if its log is lost.
@@ -141,12 +201,7 @@ impl Promised {
         identity: &Identity,
         path: &str,
     ) -> io::Result<()> {
-        let file = match disk.open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                disk.create(path).and_then(|file| disk.sync_dir("").map(|()| file))?
-            }
-            file => file?,
-        };
+        let file = open_or_create(disk, path)?;
         file.write_at(0, &self.encode(identity))?;
         file.sync()
     }
@@ -161,14 +216,17 @@ impl Promised {
             last,
             is_closed,
             floor,
+            integrity,
             starts,
             roster,
         } = self;
         let floor = floor.unwrap_or_default();
         let flag_if = |is_set, flag| if is_set { flag } else { 0 };
+        let has_doubts = *integrity != Integrity::default();
         let flags = flag_if(*is_closed, FLAG_CLOSED)
             | flag_if(roster.is_sole_voter, FLAG_SOLE_VOTER)
-            | flag_if(segment.is_recycled, FLAG_RECYCLED);
+            | flag_if(segment.is_recycled, FLAG_RECYCLED)
+            | flag_if(has_doubts, FLAG_INTEGRITY);
         let mut numbers = vec![
             *sequence,
             hard_state.term.0,
@@ -191,8 +249,13 @@ impl Promised {
             .chain(roster.bytes.iter().copied())
             .collect();
         let len = u32::try_from(body.len()).expect("a roster is short");
-        let mut bytes =
-            [&checksum(identity, &body).to_le_bytes(), &len.to_le_bytes(), &body[..]].concat();
+        let crc = checksum(identity, &body);
+        let mut bytes = [&crc.to_le_bytes(), &len.to_le_bytes(), &body[..]].concat();
+        if has_doubts {
+            let fields = integrity.encode();
+            bytes.extend(crc32c_append(crc, &fields).to_le_bytes());
+            bytes.extend(fields);
+        }
         bytes.extend_from_slice(
             &[0; BLOCK_LEN][..bytes.len().next_multiple_of(BLOCK_LEN) - bytes.len()],
         );
@@ -226,6 +289,10 @@ impl Promised {
         let start =
             |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });
         let starts = (0..count).map(start).collect::<Option<_>>()?;
+        let integrity = match flags & FLAG_INTEGRITY {
+            0 => Integrity::default(),
+            _ => Integrity::decode(&bytes[len as usize..], crc)?,
+        };
         let roster = Roster { is_sole_voter: flags & FLAG_SOLE_VOTER != 0, bytes: body.to_vec() };
         Some(Promised {
             sequence,
@@ -236,6 +303,7 @@ impl Promised {
             last,
             is_closed: flags & FLAG_CLOSED != 0,
             floor,
+            integrity,
             starts,
             roster,
         })

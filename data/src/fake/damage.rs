@@ -26,6 +26,14 @@ pub enum Rot {
 
 impl Rot {
     pub const ALL: &[Rot] = Rot::VARIANTS;
+    /// The kinds of damage that stay within one block.
+    pub const OF_BLOCKS: [Rot; 5] = [
+        Rot::FlippedBit,
+        Rot::ZeroedBlock,
+        Rot::GarbledBlock,
+        Rot::MisdirectedBlock,
+        Rot::UnreadableBlock,
+    ];
 }
 
 impl FakeDisk {

@@ -1,5 +1,5 @@
 //! A batch: what one save writes and one sync makes durable. It is a header, then the encoded
-//! entries (`raft::EntryHeader`), then zeros up to a multiple of 8.
+//! entries (`raft::EntryHeader`), then zeros up to a multiple of 8, and then the padding.
 //!
 //! | offset | size | field           | meaning; all integers are little-endian                                              |
 //! |-------:|-----:|-----------------|---------------------------------------------------------------------------------------|
@@ -13,7 +13,7 @@
 //! |     40 |    8 | voted_for       | hard state; 0: nobody                                                                 |
 //! |     48 |    8 | commit          | a hint: everything up to here is committed                                            |
 //! |     56 |    2 | kind            | 0: entries; 1: *base*, see below; anything else is no batch of this version           |
-//! |     58 |    2 | padding_len     | unused bytes after the body, which no checksum covers                                 |
+//! |     58 |    2 | padding_len     | bytes after the body, which neither checksum covers                                   |
 //! |     60 |    4 | tag             | the low half of the segment's salt                                                    |
 //!
 //! A base batch has no entries. It makes the log begin here: the entry before the first has index
@@ -21,7 +21,8 @@
 //! entries of older batches no longer count.
 //!
 //! The padding fills the last block of 4 KiB, so no save writes a physical sector that holds an
-//! earlier one. The first batch follows the segment's header, and each other one begins a block.
+//! earlier one. The blocks of the batch's `trailer` complete it. The first batch follows the
+//! segment's header, and each other one begins a block.
 //!
 //! "Salted" means that cluster id (16 bytes), segment sequence (8) and the batch's offset (8) go
 //! into the checksum first, and that their checksum is XORed with the high half of the salt.
@@ -39,11 +40,12 @@ use crate::disk::nonzero_len;
 use crate::error::{BatchDamage, Inconsistency};
 use crate::limits::{BATCH_BODY_LEN_MAX, BLOCK_LEN};
 use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader};
+use crate::log::trailer;
 
 pub const BATCH_HEADER_LEN: usize = 64;
 const TAG_OFFSET: usize = 60;
 /// The multiple to which the length of a batch's body is padded.
-const ALIGNMENT: usize = 8;
+pub(crate) const ALIGNMENT: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchKind {
@@ -181,13 +183,14 @@ pub(crate) fn body_len(entry_bytes: u64) -> u64 {
     entry_bytes.next_multiple_of(ALIGNMENT as u64)
 }
 
-/// Returns the disk space of a batch with `entries_len` bytes of entries, in whole blocks.
+/// Returns the disk space of a batch with `entries_len` bytes of entries, including its trailer.
 pub(crate) fn padded_len(entries_len: u64) -> u64 {
-    (BATCH_HEADER_LEN as u64 + entries_len).next_multiple_of(BLOCK_LEN as u64)
+    let len = BATCH_HEADER_LEN + usize::try_from(body_len(entries_len)).expect("it is in memory");
+    (len.next_multiple_of(BLOCK_LEN) + trailer::padded_len(len)) as u64
 }
 
-/// Returns the encoded header that precedes these entries in their batch, and the zeros that follow
-/// them. They must fit into a body.
+/// Returns the encoded header that precedes these entries in their batch, and the zeros between
+/// them and the trailer. They must fit into a body.
 pub(crate) fn header_and_padding(
     location: &BatchLocation,
     fields: &BatchFields,
@@ -195,10 +198,12 @@ pub(crate) fn header_and_padding(
     entries: &[u8],
 ) -> ([u8; BATCH_HEADER_LEN], &'static [u8]) {
     let padding = &[0; ALIGNMENT][..entries.len().next_multiple_of(ALIGNMENT) - entries.len()];
-    let end = location.offset + (BATCH_HEADER_LEN + entries.len() + padding.len()) as u64;
+    let start = usize::try_from(location.offset % BLOCK_LEN as u64).expect("less than a block");
+    let covered_len = start + BATCH_HEADER_LEN + entries.len() + padding.len();
+    let zeros_len = covered_len.next_multiple_of(BLOCK_LEN) - covered_len;
     let header = BatchHeader {
-        padding_len: u16::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
-            .expect("less than a block"),
+        padding_len: u16::try_from(zeros_len + trailer::padded_len(covered_len))
+            .expect("the longest trailer fits"),
         body_crc: crc32c::crc32c_append(location.checksum(entries), padding),
         body_len: u32::try_from(entries.len() + padding.len())
             .expect("the caller checks it against BATCH_BODY_LEN_MAX"),
@@ -209,7 +214,7 @@ pub(crate) fn header_and_padding(
         commit_index: fields.commit_index,
         kind: fields.kind,
     };
-    (header.encode(location), &[0; BLOCK_LEN][..padding.len() + usize::from(header.padding_len)])
+    (header.encode(location), &[0; BLOCK_LEN][..padding.len() + zeros_len])
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -331,12 +336,8 @@ pub(crate) fn read_batches(bytes: &[u8], start: usize, segment: &SegmentHeader) 
     let mut at = start;
     while at < written_end {
         let header = header_at(bytes, at, segment);
-        // A length from a valid header may still be too large for the segment.
-        let batch = header.and_then(|header| {
-            Some((header, bytes.get(at + BATCH_HEADER_LEN..)?.get(..header.body_len as usize)?))
-        });
-        if let Some((header, body)) = batch
-            && location(at).checksum(body) == header.body_crc
+        if let Some(header) = header
+            && has_body(&header, &bytes[at..], &location(at))
         {
             batches.push((at as u64, header));
             at = header.end(at);
@@ -357,6 +358,19 @@ pub(crate) fn read_batches(bytes: &[u8], start: usize, segment: &SegmentHeader) 
         return SegmentBatches { batches, end: at as u64, bad: Some(bad) };
     }
     SegmentBatches { batches, end: at as u64, bad: None }
+}
+
+/// Returns whether `bytes` begin with an intact batch of this location.
+pub(crate) fn is_intact(bytes: &[u8], location: &BatchLocation) -> bool {
+    let header = bytes.first_chunk().and_then(|header| BatchHeader::decode(header, location));
+    header.is_some_and(|header| has_body(&header, bytes, location))
+}
+
+/// Returns whether the batch at the start of `bytes` has the body that its header describes.
+fn has_body(header: &BatchHeader, bytes: &[u8], location: &BatchLocation) -> bool {
+    // A length from a valid header may still be too large for the segment.
+    let body = bytes.get(BATCH_HEADER_LEN..BATCH_HEADER_LEN + header.body_len as usize);
+    body.is_some_and(|body| location.checksum(body) == header.body_crc)
 }
 
 /// Returns the used length of a segment file, up to the mark after its last batch. A missing end
@@ -437,14 +451,14 @@ mod tests {
 
     #[test]
     fn the_batch_encoding_matches_its_pinned_bytes() {
-        let bytes = hex("75 81 c6 8e 55 1f 68 4d 20 00 00 00 01 00 00 00 09 00 00 00 00 00 00 00 \
+        let bytes = hex("a6 e0 e4 01 55 1f 68 4d 20 00 00 00 01 00 00 00 09 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 \
-                         06 00 00 00 00 00 00 00 00 00 a0 0f a1 a2 a3 a4 07 00 00 00 00 00 00 00 \
+                         06 00 00 00 00 00 00 00 00 00 a0 1f a1 a2 a3 a4 07 00 00 00 00 00 00 00 \
                          e8 03 00 00 00 00 00 00 00 00 00 00 03 00 00 01 61 62 63 00 00 00 00 00");
         let (fields, entry) = one_entry();
         assert_eq!(batch(&fields, &[&entry]), bytes);
         let header = decoded(&bytes).expect("a valid literal");
-        assert_eq!((header.body_len, header.entry_count, header.batch_len()), (32, 1, 4096));
+        assert_eq!((header.body_len, header.entry_count, header.batch_len()), (32, 1, 8192));
         assert_eq!(
             (header.first_index, header.last_entry_term),
             (fields.first_index, fields.last_entry_term)
@@ -461,9 +475,9 @@ mod tests {
 
     #[test]
     fn the_encoding_of_an_empty_batch_matches_its_pinned_bytes() {
-        let bytes = hex("3f 50 15 dd a2 f0 29 33 00 00 00 00 00 00 00 00 0a 00 00 00 00 00 00 00 \
+        let bytes = hex("ec 31 37 52 a2 f0 29 33 00 00 00 00 00 00 00 00 0a 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 00 00 00 00 00 00 00 00 \
-                         09 00 00 00 00 00 00 00 00 00 c0 0f a1 a2 a3 a4");
+                         09 00 00 00 00 00 00 00 00 00 c0 1f a1 a2 a3 a4");
         let hard_state = HardState { term: Term(8), voted_for: None };
         let fields = BatchFields {
             kind: BatchKind::Entries,
@@ -481,9 +495,9 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_base_batch_matches_its_pinned_bytes() {
-        let bytes = hex("ef c9 d0 4d a2 f0 29 33 00 00 00 00 00 00 00 00 2b 00 00 00 00 00 00 00 \
+        let bytes = hex("3c a8 f2 c2 a2 f0 29 33 00 00 00 00 00 00 00 00 2b 00 00 00 00 00 00 00 \
                          07 00 00 00 00 00 00 00 08 00 00 00 00 00 00 00 02 00 00 00 00 00 00 00 \
-                         2a 00 00 00 00 00 00 00 01 00 c0 0f a1 a2 a3 a4");
+                         2a 00 00 00 00 00 00 00 01 00 c0 1f a1 a2 a3 a4");
         let fields = BatchFields {
             kind: BatchKind::Base,
             first_index: Index(43),
@@ -543,9 +557,10 @@ mod tests {
         let segment = SegmentHeader::shortest(LOCATION.cluster_id, LOCATION.segment, LOCATION.salt);
         let (batch, padding) = header_and_padding(&segment.location(64), &one_entry().0, 0, &[]);
         let mark = hex("a1 a2 a3 a4 a5 a6 a7 a8");
-        let bytes = [&segment.encode(), &batch, padding, &mark, &[0xee; 9000]].concat();
+        let bytes =
+            [&segment.encode(), &batch, padding, &[0; BLOCK_LEN], &mark, &[0xee; 9000]].concat();
         let SegmentBatches { batches, end, bad } = read_batches(&bytes, 64, &segment);
-        assert_eq!((batches[0].1.first_index, end, bad.is_none()), (Index(9), 4096, true));
+        assert_eq!((batches[0].1.first_index, end, bad.is_none()), (Index(9), 8192, true));
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! |     52 |    8 | recycled | 1 if the file held an earlier segment, or else 0          |
 //!
 //! The file of a segment is prepared in advance: see `spare`. The log *begins* a segment by writing
-//! its first block, with the header and a batch without entries. It syncs that, and names the
+//! its header and a batch without entries, which share a block and a trailer. It syncs that, and names the
 //! segment in `promised`. That batch says where the log ended before, so the loss of the previous
 //! segment's last batches is noticed.
 //!
@@ -37,8 +37,11 @@ use crate::limits::{
 };
 use crate::log::batch::{self, BatchFields};
 use crate::log::salt::Salt;
+use crate::log::trailer;
 
 pub const SEGMENT_HEADER_LEN: usize = FILE_HEADER_LEN;
+/// The length of what begins each segment: its header, a batch without entries, and their trailer.
+pub(crate) const SEGMENT_START_LEN: u64 = 2 * BLOCK_LEN as u64;
 const MAGIC: &[u8; 8] = b"kvraftsg";
 const FORMAT_VERSION: u32 = 3;
 /// The number of segments into which a full log is divided. Compaction frees only whole segments.
@@ -149,20 +152,16 @@ impl Segment {
         Segment::begin(file, header, fields)
     }
 
-    /// Turns a prepared file into a segment by writing its first block: the segment header, and a
-    /// batch without entries.
+    /// Turns a prepared file into a segment by writing the segment header and a batch without
+    /// entries.
     pub(crate) fn begin(
         file: Box<dyn File>,
         header: SegmentHeader,
         fields: &BatchFields,
     ) -> io::Result<Segment> {
-        let location = header.location(SEGMENT_HEADER_LEN as u64);
-        let (batch, padding) = batch::header_and_padding(&location, fields, 0, &[]);
-        file.write_tail(
-            0,
-            &[&header.encode(), &batch, padding, header.salt.end_mark(header.size)],
-        )?;
-        Ok(Segment { header, file })
+        let segment = Segment { header, file };
+        segment.write(0, &header.encode(), fields, 0, &[])?;
+        Ok(segment)
     }
 
     /// Writes a batch of these encoded entries, and returns where it ends.
@@ -173,13 +172,29 @@ impl Segment {
         entry_count: u32,
         entries: &[u8],
     ) -> io::Result<u64> {
-        let location = self.header.location(offset);
-        let (batch, padding) = batch::header_and_padding(&location, fields, entry_count, entries);
-        let end = offset + (batch.len() + entries.len() + padding.len()) as u64;
+        self.write(offset, &[], fields, entry_count, entries)
+    }
+
+    /// Writes `head`, a batch, their trailer and the end mark from `start` on, with one call.
+    /// Returns where the batch ends.
+    fn write(
+        &self,
+        start: u64,
+        head: &[u8],
+        fields: &BatchFields,
+        entry_count: u32,
+        entries: &[u8],
+    ) -> io::Result<u64> {
+        let location = self.header.location(start + head.len() as u64);
+        let (batch, zeros) = batch::header_and_padding(&location, fields, entry_count, entries);
+        let body_end = &zeros[..zeros.len() % batch::ALIGNMENT];
+        let trailer = trailer::encode(&self.header, start, &[head, &batch, entries, body_end]);
+        let end =
+            location.offset + (batch.len() + entries.len() + zeros.len() + trailer.len()) as u64;
         let bytes_left =
             self.header.size.checked_sub(end).expect("the batch fits into the segment");
-        self.file
-            .write_tail(offset, &[&batch, entries, padding, location.salt.end_mark(bytes_left)])?;
+        let end_mark = location.salt.end_mark(bytes_left);
+        self.file.write_tail(start, &[head, &batch, entries, zeros, &trailer, end_mark])?;
         Ok(end)
     }
 }

@@ -24,7 +24,8 @@ use crate::log::batch::BatchFields;
 use crate::log::free_segments::FreeSegments;
 use crate::log::salt::Salt;
 use crate::log::segment::{
-    LOG_DIR, SEGMENT_HEADER_LEN, Segment, SegmentHeader, SegmentName, next_segment_len,
+    LOG_DIR, SEGMENT_HEADER_LEN, SEGMENT_START_LEN, Segment, SegmentHeader, SegmentName,
+    next_segment_len,
 };
 
 /// The file of the next segment, and how far its preparation has come.
@@ -86,7 +87,7 @@ impl Spare {
     }
 
     pub(crate) fn is_ready_for(&self, batch_len: u64) -> bool {
-        self.is_ready() && BLOCK_LEN as u64 + batch_len <= self.size
+        self.is_ready() && SEGMENT_START_LEN + batch_len <= self.size
     }
 
     /// Returns whether the file of the next segment is still being filled with zeros, so that the
@@ -179,11 +180,11 @@ impl Spare {
         {
             *self = Spare::new(self.name, self.size);
         }
-        self.size = self.size.max(BLOCK_LEN as u64 + batch_len);
+        self.size = self.size.max(SEGMENT_START_LEN + batch_len);
         Ok(())
     }
 
-    /// Turns the prepared file into the log's new segment, by writing and syncing its first block.
+    /// Turns the prepared file into the log's new segment, by writing and syncing its start.
     /// The preparation must be complete.
     pub(crate) fn begin(
         &mut self,

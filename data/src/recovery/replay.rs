@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use raft::{EntryId, EntryMeta, HardState, Index, Term};
 
-use super::{Recovered, corrupt, to_usize};
+use super::Recovered;
+use super::reader::{corrupt, to_usize};
 use crate::error::{Damage, Inconsistency, OpenError};
 use crate::log::batch::{self, BatchFields, BatchHeader, BatchKind, LogEnd};
 use crate::log::segment::{Place, SegmentName};

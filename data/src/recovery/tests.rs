@@ -3,9 +3,12 @@
 use fastrand::Rng;
 use raft::{ClusterId, DiskId, EntryHeader, EntryKind, NodeId, Term};
 
+use super::reader::{corrupt, to_usize};
 use super::*;
+use crate::error::Damage;
 use crate::limits::BLOCK_LEN;
 use crate::log::batch::{self, BatchKind};
+use crate::log::trailer;
 use crate::{
     FakeDisk, Identity, Inconsistency, Options, Salt, SegmentHeader, SnapshotEncoder, SnapshotMeta,
     Store, snapshot_path,
@@ -50,7 +53,10 @@ fn segment(header: &SegmentHeader, batches: &[Batch]) -> (Vec<u8>, u64) {
         let entries = entries.concat();
         let location = header.location(segment.len() as u64);
         let (batch, padding) = batch::header_and_padding(&location, fields, count, &entries);
+        let start = segment.len() - segment.len() % BLOCK_LEN;
         segment.extend_from_slice(&[&batch, &entries[..], padding].concat());
+        let covered = &segment[start..segment.len() - padding.len() + padding.len() % 8];
+        segment.extend(trailer::encode(header, start as u64, &[covered]));
     }
     let end = segment.len() as u64;
     segment.extend_from_slice(header.salt.end_mark(header.size - end));
@@ -171,7 +177,7 @@ fn damage(opened: Result<Recovered, OpenError>) -> String {
 fn inconsistency(batches: &[Batch]) -> Inconsistency {
     use Inconsistency::{Entries, EntryTermAhead, EntryTermFell, Gap, TermFell};
     let found = damage(open_log(batches));
-    let offset = ((batches.len() - 1) * BLOCK_LEN).max(64);
+    let offset = ((batches.len() - 1) * 2 * BLOCK_LEN).max(64);
     let message = |what| corrupt(SegmentName::FIRST, offset as u64, Damage::Inconsistency(what));
     [Entries, EntryTermAhead, EntryTermFell, Gap, TermFell]
         .into_iter()

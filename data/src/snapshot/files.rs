@@ -12,27 +12,31 @@
 
 use std::io;
 
-use raft::{ClusterId, CoverageMarks, EntryId, TERM_AND_INDEX_LIMIT};
+use raft::{ClusterId, EntryId, TERM_AND_INDEX_LIMIT};
 
-use crate::directory::replacement::NEW;
 use crate::disk::garbage::{Garbage, TEMPORARY};
-use crate::disk::{Disk, File, create_anew, is_lost};
+use crate::disk::{Disk, File, create_anew};
 use crate::error::{OpenError, StoreError};
-use crate::limits::{SNAPSHOT_READ_LEN, SNAPSHOT_SYNC_LEN};
+use crate::limits::SNAPSHOT_SYNC_LEN;
+use crate::parity::Parity;
+use crate::snapshot::parity::{PARITY, SnapshotParity};
+use crate::snapshot::survey::SnapshotFiles;
 use crate::snapshot::{
-    SNAPSHOT_DIR, SNAPSHOT_HEADER_LEN, SnapshotDamage, SnapshotDecoder, SnapshotEncoder,
-    SnapshotFault, SnapshotInfo, SnapshotMeta, decode_header, parse_snapshot_name, snapshot_path,
+    SNAPSHOT_DIR, SNAPSHOT_HEADER_LEN, SnapshotEncoder, SnapshotInfo, SnapshotMeta, decode_header,
+    snapshot_path,
 };
 
 /// Suffix of a damaged snapshot that is set aside.
 pub(crate) const DAMAGED: &str = ".damaged";
 /// The file of a snapshot that is being received.
-const INCOMING: &str = "snapshot/incoming.tmp";
+pub(super) const INCOMING: &str = "snapshot/incoming.tmp";
 
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     cluster_id: ClusterId,
     newest: Option<SnapshotInfo>,
+    /// The parity of the newest snapshot, until it is saved.
+    unsaved_parity: Option<SnapshotParity>,
     /// The complete snapshots that a newer one has replaced, oldest first.
     older: Vec<EntryId>,
     /// The snapshots that must be kept even if they are replaced, because peers are receiving them.
@@ -56,6 +60,7 @@ struct SnapshotWriter {
     file: Box<dyn File>,
     len: u64,
     synced_len: u64,
+    parity: Parity,
 }
 
 #[derive(Debug)]
@@ -64,163 +69,14 @@ struct IncomingFile {
     file: Box<dyn File>,
     len: u64,
     synced_len: u64,
+    parity: Parity,
     /// The bytes of the file's header that have been received so far.
     header: Vec<u8>,
 }
 
-/// Receives the content of a node's snapshot while recovery checks its file, so that a start reads
-/// the file only once.
-pub trait SnapshotLoader {
-    /// Starts loading a snapshot. Content that was pushed before this call came from a damaged
-    /// snapshot, and must be discarded.
-    fn begin(&mut self);
-    /// Adds the next piece of the snapshot's content, whose checksum has been verified.
-    fn push(&mut self, content: &[u8]);
-}
-
-/// A loader that discards the snapshot's content.
-impl SnapshotLoader for () {
-    fn begin(&mut self) {}
-    fn push(&mut self, _: &[u8]) {}
-}
-
-/// A loader that collects the snapshot's content in the vector.
-impl SnapshotLoader for Vec<u8> {
-    fn begin(&mut self) {
-        self.clear();
-    }
-
-    fn push(&mut self, content: &[u8]) {
-        self.extend_from_slice(content);
-    }
-}
-
-/// The snapshot files that recovery has found, before it changes any.
-#[derive(Debug)]
-pub(crate) struct SnapshotFiles {
-    pub(crate) newest: Option<SnapshotInfo>,
-    /// Unfinished or replaced files, to be deleted.
-    leftovers: Vec<String>,
-    has_dir: bool,
-}
-
-impl SnapshotFiles {
-    /// Notes for the simulator's coverage report that recovery will delete an unfinished or a
-    /// replaced snapshot file.
-    pub(crate) fn mark(&self, coverage: &mut CoverageMarks) {
-        for leftover in &self.leftovers {
-            coverage.mark(
-                match parse_snapshot_name(leftover.rsplit('/').next().unwrap_or_default()) {
-                    None => "an unfinished snapshot is removed at start",
-                    Some(_) => "a replaced snapshot is removed at start",
-                },
-            );
-        }
-    }
-}
-
-/// Returns the length in bytes of the newest snapshot file, without reading it. Returns `None` if
-/// there is none, or it cannot be opened.
-pub fn newest_snapshot_len(disk: &mut dyn Disk) -> Option<u64> {
-    let last = list(disk).ok()??.iter().filter_map(|name| parse_snapshot_name(name)).max()?;
-    disk.open(&snapshot_path(last)).and_then(|file| file.size()).ok()
-}
-
-/// Finds the newest intact snapshot, and passes its content to `loader`. Also returns the last
-/// entry and the error of each newer snapshot that is damaged, newest first.
-pub(crate) fn survey(
-    disk: &mut dyn Disk,
-    cluster_id: ClusterId,
-    loader: &mut dyn SnapshotLoader,
-) -> Result<(SnapshotFiles, Vec<(EntryId, OpenError)>), OpenError> {
-    let mut names = list(disk)?;
-    let mut damaged = Vec::new();
-    while let Some(names) = &mut names
-        && let Some(last) = names.iter().filter_map(|name| parse_snapshot_name(name)).max()
-    {
-        loader.begin();
-        let Err(error) = load(disk, cluster_id, last, |_, content| loader.push(content)) else {
-            break;
-        };
-        match &error {
-            OpenError::Snapshot { damage, .. }
-                if !matches!(damage.what, SnapshotFault::Version(_)) => {}
-            OpenError::Io { source, .. } if is_lost(source) => {}
-            _ => return Err(error),
-        }
-        names.retain(|name| parse_snapshot_name(name) != Some(last));
-        damaged.push((last, error));
-    }
-    Ok((choose(disk, cluster_id, names)?, damaged))
-}
-
-/// Returns the names in the snapshot directory, or `None` if it does not exist yet.
-fn list(disk: &mut dyn Disk) -> Result<Option<Vec<String>>, OpenError> {
-    match disk.list(SNAPSHOT_DIR) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        names => names.map(Some).map_err(open_error(SNAPSHOT_DIR)),
-    }
-}
-
-fn choose(
-    disk: &mut dyn Disk,
-    cluster_id: ClusterId,
-    names: Option<Vec<String>>,
-) -> Result<SnapshotFiles, OpenError> {
-    let Some(names) = names else {
-        return Ok(SnapshotFiles { newest: None, leftovers: Vec::new(), has_dir: false });
-    };
-    let newest = names.iter().filter_map(|name| parse_snapshot_name(name)).max();
-    let is_leftover = |name: &str| match name.strip_suffix(TEMPORARY).or(name.strip_suffix(NEW)) {
-        Some(whole) => {
-            parse_snapshot_name(whole).is_some() || INCOMING.ends_with(&format!("/{name}"))
-        }
-        None => parse_snapshot_name(name).is_some_and(|last| Some(last) != newest),
-    };
-    let mut leftovers: Vec<String> = names
-        .iter()
-        .filter(|name| is_leftover(name))
-        .map(|name| format!("{SNAPSHOT_DIR}/{name}"))
-        .collect();
-    leftovers.sort_unstable();
-    let newest = newest.map(|last| read_info(disk, cluster_id, last)).transpose()?;
-    Ok(SnapshotFiles { newest, leftovers, has_dir: true })
-}
-
-/// Reads the header of a complete snapshot.
-fn read_info(
-    disk: &mut dyn Disk,
-    cluster_id: ClusterId,
-    last: EntryId,
-) -> Result<SnapshotInfo, OpenError> {
-    let path = snapshot_path(last);
-    let file = disk.open(&path).map_err(open_error(&path))?;
-    let mut header = [0; SNAPSHOT_HEADER_LEN];
-    let read = file.read_at(0, &mut header).map_err(open_error(&path))?;
-    let meta = if read < header.len() {
-        Err(SnapshotDamage { offset: read as u64, what: SnapshotFault::Truncated })
-    } else {
-        decode_header(&header, cluster_id)
-    };
-    let meta = meta
-        .and_then(|meta| check_name(meta, last))
-        .map_err(|damage| OpenError::Snapshot { file: path.clone(), damage })?;
-    let len = file.size().map_err(open_error(&path))?;
-    Ok(SnapshotInfo { meta, len })
-}
-
-/// Checks the header against the file name.
-fn check_name(meta: SnapshotMeta, last: EntryId) -> Result<SnapshotMeta, SnapshotDamage> {
-    if meta.last == last {
-        Ok(meta)
-    } else {
-        Err(SnapshotDamage { offset: 0, what: SnapshotFault::OtherEntry(meta.last) })
-    }
-}
-
 impl Snapshots {
-    /// Takes over the snapshot files that recovery has found, and deletes the unfinished and
-    /// replaced ones.
+    /// Takes over the snapshot files that recovery has found. Mends the newest, saves its parity,
+    /// and deletes the unfinished and replaced ones.
     pub(crate) fn open(
         disk: &mut dyn Disk,
         cluster_id: ClusterId,
@@ -234,15 +90,16 @@ impl Snapshots {
         // First make the name of the newest snapshot durable: it may be only in the page cache, and
         // until then the older one is needed.
         disk.sync_dir(SNAPSHOT_DIR).map_err(open_error(SNAPSHOT_DIR))?;
-        for leftover in &found.leftovers {
-            disk.remove(leftover).map_err(open_error(leftover))?;
+        if let (Some(newest), Some(block)) = (found.newest, &found.rebuilt) {
+            let path = snapshot_path(newest.meta.last);
+            let file = disk.open(&path).map_err(open_error(&path))?;
+            let written = file.write_at(block.offset, &block.bytes).and_then(|()| file.sync());
+            written.map_err(open_error(&path))?;
         }
-        if !found.leftovers.is_empty() {
-            disk.sync_dir(SNAPSHOT_DIR).map_err(open_error(SNAPSHOT_DIR))?;
-        }
-        Ok(Snapshots {
+        let mut snapshots = Snapshots {
             cluster_id,
             newest: found.newest,
+            unsaved_parity: None,
             older: Vec::new(),
             pinned: Vec::new(),
             taking: None,
@@ -251,7 +108,32 @@ impl Snapshots {
             no_space: false,
             is_damaged: false,
             garbage: Vec::new(),
-        })
+        };
+        if let Some(parity) = found.parity
+            && !parity.is_saved(disk, cluster_id).map_err(open_error(PARITY))?
+        {
+            snapshots.unsaved_parity = Some(parity);
+            snapshots.save_parity(disk).map_err(open_error(PARITY))?;
+        }
+        for leftover in &found.leftovers {
+            disk.remove(leftover).map_err(open_error(leftover))?;
+        }
+        if !found.leftovers.is_empty() {
+            disk.sync_dir(SNAPSHOT_DIR).map_err(open_error(SNAPSHOT_DIR))?;
+        }
+        Ok(snapshots)
+    }
+
+    /// Saves the parity of the newest snapshot with one sync, and returns whether that was due. If
+    /// the disk is full, it stays due until deleting other files has made space.
+    pub(crate) fn save_parity(&mut self, disk: &mut dyn Disk) -> io::Result<bool> {
+        let Some(parity) = &self.unsaved_parity else { return Ok(false) };
+        match parity.save(disk, self.cluster_id) {
+            Err(error) if is_no_space(&error) => return Ok(false),
+            saved => saved?,
+        }
+        self.unsaved_parity = None;
+        Ok(true)
     }
 
     pub(crate) fn newest(&self) -> Option<SnapshotInfo> {
@@ -285,6 +167,7 @@ impl Snapshots {
                 file,
                 len: 0,
                 synced_len: 0,
+                parity: Parity::default(),
             });
         }
         Ok(())
@@ -304,6 +187,7 @@ impl Snapshots {
             return Ok(());
         }
         let written = append(&*taking.file, taking.len, &bytes);
+        taking.parity.add(taking.len, &bytes);
         taking.len += bytes.len() as u64;
         if self.abort_if_disk_full(disk, &path, "write", written)?.is_some() {
             self.taking = Some(taking);
@@ -332,9 +216,10 @@ impl Snapshots {
     fn write_and_sync(
         &mut self,
         disk: &mut dyn Disk,
-        taking: SnapshotWriter,
+        mut taking: SnapshotWriter,
         bytes: &[u8],
     ) -> Result<(), StoreError> {
+        taking.parity.add(taking.len, bytes);
         let written = taking.file.write_at(taking.len, bytes).and_then(|()| taking.file.sync());
         let settled =
             self.abort_if_disk_full(disk, &taking_path(taking.meta.last), "write", written)?;
@@ -348,8 +233,10 @@ impl Snapshots {
         disk: &mut dyn Disk,
     ) -> Result<Option<SnapshotInfo>, StoreError> {
         self.end(disk)?;
-        let Some(SnapshotWriter { meta, len, .. }) = self.taking.take() else { return Ok(None) };
-        self.publish(disk, &taking_path(meta.last), SnapshotInfo { meta, len })
+        let Some(SnapshotWriter { meta, len, parity, .. }) = self.taking.take() else {
+            return Ok(None);
+        };
+        self.publish(disk, &taking_path(meta.last), SnapshotInfo { meta, len }, parity)
     }
 
     pub(crate) fn abort(&mut self, disk: &mut dyn Disk) -> Result<(), StoreError> {
@@ -370,8 +257,14 @@ impl Snapshots {
         self.no_space = false;
         let created = create_anew(disk, INCOMING);
         if let Some(file) = self.abort_if_disk_full(disk, INCOMING, "create", created)? {
-            self.incoming =
-                Some(IncomingFile { last, file, len: 0, synced_len: 0, header: Vec::new() });
+            self.incoming = Some(IncomingFile {
+                last,
+                file,
+                len: 0,
+                synced_len: 0,
+                parity: Parity::default(),
+                header: Vec::new(),
+            });
         }
         Ok(())
     }
@@ -386,6 +279,7 @@ impl Snapshots {
         if self.abort_if_disk_full(disk, INCOMING, "write", written)?.is_some() {
             let missing = SNAPSHOT_HEADER_LEN - incoming.header.len();
             incoming.header.extend_from_slice(&bytes[..bytes.len().min(missing)]);
+            incoming.parity.add(incoming.len, bytes);
             incoming.len += bytes.len() as u64;
             self.incoming = Some(incoming);
         }
@@ -430,7 +324,7 @@ impl Snapshots {
         disk: &mut dyn Disk,
     ) -> Result<Option<SnapshotInfo>, StoreError> {
         self.sync_incoming(disk)?;
-        let Some(IncomingFile { last, len, header, .. }) = self.incoming.take() else {
+        let Some(IncomingFile { last, len, parity, header, .. }) = self.incoming.take() else {
             return Ok(None);
         };
         let meta = header
@@ -449,7 +343,7 @@ impl Snapshots {
         if self.taking.as_ref().is_some_and(|taking| taking.meta.last <= last) {
             self.abort(disk)?;
         }
-        self.publish(disk, INCOMING, SnapshotInfo { meta, len })
+        self.publish(disk, INCOMING, SnapshotInfo { meta, len }, parity)
     }
 
     // Complete snapshots.
@@ -522,6 +416,7 @@ impl Snapshots {
         disk: &mut dyn Disk,
         path: &str,
         info: SnapshotInfo,
+        parity: Parity,
     ) -> Result<Option<SnapshotInfo>, StoreError> {
         let last = info.meta.last;
         let overwritten = Garbage::hold(disk, &snapshot_path(last));
@@ -534,6 +429,7 @@ impl Snapshots {
         self.reader.take_if(|(info, _)| info.meta.last == last);
         self.garbage.extend(overwritten);
         self.is_damaged = false;
+        self.unsaved_parity = Some(SnapshotParity { last, parity });
         let replaced = self.newest.replace(info).map(|newest| newest.meta.last);
         self.older.extend(replaced.filter(|replaced| *replaced != last));
         Ok(Some(info))
@@ -569,33 +465,6 @@ impl Snapshots {
     }
 }
 
-/// Passes the position and the verified content of a complete snapshot to `each`, in pieces.
-pub(crate) fn load(
-    disk: &mut dyn Disk,
-    cluster_id: ClusterId,
-    last: EntryId,
-    mut each: impl FnMut(SnapshotMeta, &[u8]),
-) -> Result<(), OpenError> {
-    let path = snapshot_path(last);
-    let damaged = |damage| OpenError::Snapshot { file: path.clone(), damage };
-    let file = disk.open(&path).map_err(open_error(&path))?;
-    let mut decoder = SnapshotDecoder::new(cluster_id);
-    // Most snapshots are much shorter than the buffer for long ones.
-    let file_len = file.size().map_err(open_error(&path))?;
-    let mut bytes =
-        vec![0; usize::try_from(file_len).unwrap_or(SNAPSHOT_READ_LEN).clamp(1, SNAPSHOT_READ_LEN)];
-    loop {
-        let read = file.read_at(decoder.len(), &mut bytes).map_err(open_error(&path))?;
-        if read == 0 {
-            return decoder.end().map(|_| ()).map_err(damaged);
-        }
-        decoder.push(&bytes[..read]).map_err(damaged)?;
-        if let Some(meta) = decoder.meta() {
-            each(check_name(meta, last).map_err(damaged)?, &decoder.take_content());
-        }
-    }
-}
-
 fn taking_path(last: EntryId) -> String {
     snapshot_path(last) + TEMPORARY
 }
@@ -626,6 +495,7 @@ mod tests {
 
     use super::*;
     use crate::fake::FakeDisk;
+    use crate::snapshot::survey::survey;
 
     #[test]
     fn a_large_aborted_snapshot_is_freed_in_slices() {

@@ -23,6 +23,8 @@ use crate::error::StoreError;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::log::batch::{self, BatchFields};
 use crate::log::segment::{LOG_DIR, SegmentName};
+use crate::snapshot::files::store_error;
+use crate::snapshot::parity::PARITY;
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, snapshot_path};
 use crate::store::{HARD_STATE_LEN, Store, io_error};
 
@@ -402,7 +404,8 @@ impl Store {
             || self.snapshots.removable_count() > TRIM_LATE_SNAPSHOTS
     }
 
-    /// Deletes an unneeded file, or a slice of a large one.
+    /// Deletes an unneeded file, or a slice of a large one. The first call after a new snapshot
+    /// saves that snapshot's parity instead, since the files hold the only other copy of its state.
     ///
     /// # Errors
     ///
@@ -419,6 +422,13 @@ impl Store {
                 store.garbage = garbage
                     .shorten(&mut *store.disk, slice_len)
                     .map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
+                return Ok(());
+            }
+            if store
+                .snapshots
+                .save_parity(&mut *store.disk)
+                .map_err(store_error(PARITY, "write"))?
+            {
                 return Ok(());
             }
             let path = match store.snapshots.removable() {

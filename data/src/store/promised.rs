@@ -3,13 +3,11 @@
 
 use raft::EntryId;
 
-use crate::directory::promised::{PROMISED, Promised, Roster};
+use crate::directory::promised::{Integrity, PROMISED, Promised, Roster};
 use crate::error::StoreError;
-use crate::limits::BLOCK_LEN;
+use crate::log::batch;
 use crate::snapshot::files::store_error;
 use crate::store::Store;
-
-const BLOCK: u64 = BLOCK_LEN as u64;
 
 /// Tracks which changes of the `Promised` record in memory have reached the two files that store
 /// it, `promised` and `promised.copy`. All numbers are values of its `sequence`.
@@ -19,14 +17,14 @@ pub(super) struct Recorded {
     files: [u64; 2],
     /// The first `Promised::sequence` at which the record names the log's current segment.
     pub(super) segment: u64,
-    /// The `Promised::sequence` at which the saved list of the cluster's members last changed.
-    roster: u64,
+    /// The `Promised::sequence` of the last change that must reach both files without delay.
+    urgent: u64,
 }
 
 impl Recorded {
     /// Returns a tracker for which both copies on disk already hold the record `promised`.
     pub(super) fn up_to_date(promised: &Promised) -> Recorded {
-        Recorded { files: [promised.sequence; 2], segment: 0, roster: 0 }
+        Recorded { files: [promised.sequence; 2], segment: 0, urgent: 0 }
     }
 
     /// Returns the sequence number of the last change that has reached both `promised` and
@@ -42,13 +40,20 @@ impl Store {
     }
 
     /// Replaces the saved facts about the cluster's members, so far only in memory. Call
-    /// `record_step` until `has_unrecorded_roster` returns false.
+    /// `record_step` until `has_urgent_record` returns false.
     pub fn set_roster(&mut self, roster: Roster) {
-        self.recorded.roster = self.change_record(|promised| promised.roster = roster);
+        self.recorded.urgent = self.change_record(|promised| promised.roster = roster);
     }
 
-    pub fn has_unrecorded_roster(&self) -> bool {
-        self.recorded.in_both() < self.recorded.roster
+    /// Replaces the saved doubts about the log, so far only in memory. Call `record_step` until
+    /// `has_urgent_record` returns false.
+    pub fn set_integrity(&mut self, integrity: Integrity) {
+        self.recorded.urgent = self.change_record(|promised| promised.integrity = integrity);
+    }
+
+    /// Returns whether a change by `set_roster` or `set_integrity` is not in both files yet.
+    pub fn has_urgent_record(&self) -> bool {
+        self.recorded.in_both() < self.recorded.urgent
     }
 
     /// Returns whether the log has batches beyond the synced end that the metadata file `promised`
@@ -147,7 +152,7 @@ impl Store {
     /// Returns the byte offset after the last batch in the current segment, not counting a final
     /// seal (an empty batch that proves the previous one synced).
     fn reach(&self) -> u64 {
-        if self.sealed { self.used.saturating_sub(BLOCK) } else { self.used }
+        if self.sealed { self.used.saturating_sub(batch::padded_len(0)) } else { self.used }
     }
 
     fn written_last_id(&self) -> EntryId {

@@ -23,8 +23,10 @@ use crate::store::scrub::{Scrub, SegmentCheck, SnapshotCheck};
 /// An event of damage or repair that the node should report to its operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
-    /// Recovery has cut off a torn write at the end of the log.
+    /// Recovery has cut off bytes at the end of the log, probably a torn write.
     TailCut { segment: SegmentName, offset: u64 },
+    /// Recovery has rebuilt a block of one of the last batches, which was torn or damaged.
+    TailRebuilt { segment: SegmentName, offset: u64 },
     /// Damage was found. The text names the file and what is wrong with it.
     Damaged(String),
     /// All damage found so far is repaired.

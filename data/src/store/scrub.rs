@@ -7,9 +7,10 @@ use crc32c::crc32c_append;
 use raft::{ClusterId, EntryId};
 
 use crate::error::{BatchDamage, Damage, OpenError};
-use crate::limits::SCRUB_SLICE_LEN;
+use crate::limits::{BLOCK_LEN, SCRUB_SLICE_LEN};
 use crate::log::batch::{BATCH_HEADER_LEN, BatchHeader};
 use crate::log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
+use crate::log::trailer;
 use crate::snapshot::{SnapshotDecoder, snapshot_path};
 
 /// The progress of one pass of checking all files for damage.
@@ -52,6 +53,8 @@ pub(crate) struct SegmentCheck {
     header: Option<SegmentHeader>,
     /// The batch whose body is being checked, which may span several slices.
     batch: Option<BatchCheck>,
+    /// The offset and header of the batch whose trailer begins at `offset`.
+    trailer_of: Option<(u64, BatchHeader)>,
 }
 
 #[derive(Debug)]
@@ -64,7 +67,7 @@ struct BatchCheck {
 
 impl SegmentCheck {
     pub(crate) fn new(name: SegmentName) -> SegmentCheck {
-        SegmentCheck { name, offset: 0, header: None, batch: None }
+        SegmentCheck { name, offset: 0, header: None, batch: None, trailer_of: None }
     }
 
     /// Checks the next slice of a segment file of `file_len` bytes for damage. Its batches must end
@@ -108,8 +111,20 @@ impl SegmentCheck {
                 if *crc != header.body_crc {
                     return damaged(*offset, Damage::Batch(BatchDamage::Body));
                 }
-                self.offset = *offset + header.batch_len();
+                self.offset = self.offset.next_multiple_of(BLOCK_LEN as u64);
+                self.trailer_of = Some((*offset, *header));
                 self.batch = None;
+                continue;
+            }
+            if let Some((offset, header)) = self.trailer_of {
+                let batch_end = (offset + header.batch_len()).min(size);
+                let len = usize::try_from(batch_end - self.offset).expect("less than the padding");
+                let Some(blocks) = rest.get(..len) else { return Ok(false) };
+                if !blocks.is_empty() && !trailer::is_intact(blocks, self.offset, &segment_header) {
+                    return damaged(offset, Damage::Batch(BatchDamage::Trailer));
+                }
+                self.offset = batch_end;
+                self.trailer_of = None;
                 continue;
             }
             if size.min(*end.end()) < self.offset + BATCH_HEADER_LEN as u64 {

@@ -1,4 +1,4 @@
-use data::fake::FakeDisk;
+use data::fake::{FakeDisk, Rot};
 use data::{
     Identity, Notice, OpenError, Options, Roster, SaveStatus, Store, StoreError, cluster_id, init,
 };
@@ -252,6 +252,16 @@ pub(crate) fn batches(disk: &FakeDisk) -> Vec<BatchSpan> {
     })
     .expect("the directory can be listed");
     found
+}
+
+/// Destroys the trailer of the batch that has the byte at `offset`, so that no damage to that batch
+/// can be rebuilt.
+pub(crate) fn destroy_trailer(disk: &FakeDisk, path: &str, offset: u64) {
+    let covers = |batch: &BatchSpan| batch.path == path && offset < batch.offset + batch.len;
+    let batch = batches(disk).into_iter().find(covers).expect("a batch has that byte");
+    // The last block has the checksums that end the trailer.
+    let last_block = usize::try_from(batch.offset + batch.len - 1).expect("test logs are short");
+    disk.rot(path, last_block, Rot::ZeroedBlock, 0);
 }
 
 /// Returns the paths of the segments that hold a batch.

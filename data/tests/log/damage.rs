@@ -7,8 +7,8 @@ use raft::Index;
 use test_support::effort;
 
 use crate::common::{
-    BatchSpan, FIRST_SEGMENT, Log, SMALL, batches, entry, identity, open, refused, save,
-    segments_in_use, vote,
+    BatchSpan, FIRST_SEGMENT, Log, SMALL, batches, destroy_trailer, entry, identity, open, refused,
+    save, segments_in_use, vote,
 };
 use crate::snapshots::{id, loaded, take, transfer};
 
@@ -78,7 +78,7 @@ fn long_log() -> Log {
     // An entry of what looks like numbers, in two blocks.
     let payload: Vec<u8> = (0..1100_u32).flat_map(|number| (number / 3).to_le_bytes()).collect();
     log.save(vote(2, 3), log.content.last_index() + 1, &[entry(2, &payload), entry(2, b"")]);
-    for _ in 0..32 {
+    for _ in 0..10 {
         log.save(vote(2, 3), log.content.last_index() + 1, &[entry(2, &[9; 30])]);
     }
     log.store.seal().and_then(|()| log.store.record_reach()).expect("the disk is healthy");
@@ -86,8 +86,8 @@ fn long_log() -> Log {
     log
 }
 
-/// Flips every `stride`-th byte of all headers and bodies before the last batch by `pattern`. Only
-/// padding is left out, which has no meaning.
+/// Flips every `stride`-th byte of all headers and bodies before the last batch by `pattern`, in a
+/// batch that has lost its trailer. Only padding is left out, which has no meaning.
 fn flip_everything(mut log: Log, pattern: u8, stride: usize) {
     let mut parts = Vec::new();
     let mut segment = String::new();
@@ -104,8 +104,10 @@ fn flip_everything(mut log: Log, pattern: u8, stride: usize) {
     .expect("the directory can be listed");
     parts.pop();
     for (segment, part) in parts {
+        let unprotected = log.disk.fork();
+        destroy_trailer(&unprotected, &segment, part.start);
         for at in effort::sample(part.clone().step_by(stride)) {
-            let disk = log.disk.fork();
+            let disk = unprotected.fork();
             disk.flip(&segment, at, pattern);
             assert_names(&start(&mut log, &disk).damage(), &segment, part.start);
         }
@@ -188,7 +190,7 @@ fn random_damage_is_refused_or_loses_nothing() {
                 let path = &files[rng.usize(..files.len())];
                 let Some(mut bytes) = disk.content(path) else { continue };
                 let at = rng.usize(..=bytes.len());
-                let len = rng.usize(..=(bytes.len() - at).min(5000));
+                let len = rng.usize(..=(bytes.len() - at).min(15_000));
                 match rng.u8(..7) {
                     0 => bytes[at..at + len].fill(0),
                     1 => rng.fill(&mut bytes[at..at + len]),
@@ -213,12 +215,13 @@ fn random_damage_is_refused_or_loses_nothing() {
 }
 
 #[test]
-fn damage_to_the_last_batch_looks_like_a_torn_write_until_an_empty_batch_follows_it() {
+fn large_damage_to_the_last_batch_looks_like_a_torn_write_until_an_empty_batch_follows_it() {
     let mut log = Log::of_sole_voter();
     log.append(b"one");
     let before = log.content.clone();
     log.append(b"two");
     let BatchSpan { path: segment, offset, .. } = log.last_batch();
+    destroy_trailer(&log.disk, &segment, offset);
     let len = 64 + 32; // without the padding
     for at in offset..offset + len {
         let disk = log.disk.fork();
@@ -255,6 +258,7 @@ fn recovery_refuses_a_damaged_last_batch_that_is_known_to_have_been_synced() {
     log.append(&[1; 100]);
     log.store.record_step().expect("the disk is healthy");
     let BatchSpan { path: segment, offset, .. } = log.last_batch();
+    destroy_trailer(&log.disk, &segment, offset);
     log.disk.flip(&segment, offset + 70, 1);
     assert_names(&refused(&log.disk), &segment, offset);
 }
@@ -428,10 +432,11 @@ fn the_error_for_lost_entries_names_file_offset_and_missing_positions() {
     let mut log = Log::of_sole_voter();
     log.append(&[1; 100]);
     log.append(b"x");
-    log.disk.flip(FIRST_SEGMENT, 8192 + 70, 1);
+    destroy_trailer(&log.disk, FIRST_SEGMENT, 16_384);
+    log.disk.flip(FIRST_SEGMENT, 16_384 + 70, 1);
     assert_eq!(
         open(&log.disk).map(|_| ()).expect_err("it is damaged").to_string(),
-        "log/0000000000000001.seg: bad batch body at offset 8192. Positions 2 to 3 are missing"
+        "log/0000000000000001.seg: bad batch body at offset 16384. Positions 2 to 3 are missing"
     );
 }
 
@@ -493,12 +498,12 @@ fn inspect_shows_everything_in_a_healthy_log_and_changes_nothing() {
             "promised i3/t2",
             "log/0000000000000001.seg 65536 true",
             "batch 64 true i1+0 t0",
-            "batch 4096 true i1+1 t0",
+            "batch 8192 true i1+1 t0",
             "i1/t0 n1 n2 n3.",
-            "batch 8192 true i2+2 t2",
+            "batch 16384 true i2+2 t2",
             "i2/t2 abc",
             "i3/t2 ",
-            "batch 12288 true i4+0 t2",
+            "batch 24576 true i4+0 t2",
         ]
     );
     assert_eq!(log.disk.steps(), steps);
@@ -523,5 +528,5 @@ fn inspect_names_missing_files_and_an_unreadable_identity() {
     let len = log.disk.content("identity").expect("it exists").len() - 4;
     assert_eq!(identities, [Some(format!("identity: bad checksum at offset {len}"))]);
     assert_eq!(bad, ["log/0000000000000002.seg: the file is missing"]);
-    assert!(10 < entries, "the log speaks for itself");
+    assert!(5 < entries, "the log speaks for itself");
 }

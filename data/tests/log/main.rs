@@ -8,6 +8,7 @@ mod damage; // damage is found and named
 mod fake; // the disk itself
 mod init; // new directories
 mod lab_cases; // rows T-60 to T-63, T-65 and T-69
+mod rebuilding; // single blocks from parity, and cuts
 mod recycling; // segments in the files of older ones
 mod repairs; // damage that a log survives
 mod running; // reading, sealing, rolling, failing

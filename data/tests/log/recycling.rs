@@ -7,7 +7,9 @@ use fastrand::Rng;
 use raft::{DiskId, HardState};
 use test_support::effort;
 
-use crate::common::{BatchSpan, SMALL, batches, entry, identity, new_disk, save, vote};
+use crate::common::{
+    BatchSpan, SMALL, batches, destroy_trailer, entry, identity, new_disk, save, vote,
+};
 use crate::snapshot_crashes::{CRASHES, recover_through_crashes};
 use crate::snapshot_model::{Known, Node};
 
@@ -45,7 +47,7 @@ fn recycled_log() -> (FakeDisk, Known) {
     node.new_term(1).unwrap();
     node.append_exactly(65_000).unwrap();
     for count in [32, 12] {
-        append(&mut node, &vec![904; count]).and_then(|()| compact(&mut node)).unwrap();
+        append(&mut node, &vec![540; count]).and_then(|()| compact(&mut node)).unwrap();
     }
     assert!(is_all_recycled(&disk));
     assert_eq!(free_count(&disk), 5);
@@ -77,7 +79,7 @@ fn a_steady_log_needs_no_new_segments_even_across_restarts() {
     for _ in 0..5 {
         disk.crash_losing_all();
         let mut node = open(&disk, &mut known);
-        append(&mut node, &[904; 12]).unwrap(); // new batches end where old ones begin
+        append(&mut node, &[540; 12]).unwrap(); // new batches end where old ones begin
         assert!(is_all_recycled(&disk));
         compact(&mut node).unwrap();
     }
@@ -89,7 +91,7 @@ fn a_crash_at_any_step_of_recycling_loses_nothing() {
     let (start, known) = recycled_log();
     // One batch fills a segment to its last byte, and one is too long for it.
     let run = |node: &mut Node<'_>| {
-        append(node, &[2000, 3944, 1500, 10])?;
+        append(node, &[2000, 3270, 1500, 10])?;
         compact(node)?;
         append(node, &[3000, 6000, 3000, 3000])
     };
@@ -165,13 +167,14 @@ fn recovery_rewrites_the_end_of_log_marker_that_a_torn_write_has_lost() {
 fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
     let (disk, mut known) = recycled_log();
     let mut node = open(&disk, &mut known);
-    append(&mut node, &[904; 6]).and_then(|()| node.store.seal()).unwrap();
+    append(&mut node, &[540; 6]).and_then(|()| node.store.seal()).unwrap();
     // Those with the entries after the snapshot. No checksum covers their padding.
-    let with_entries = batches(&disk).into_iter().filter(|batch| batch.len > 4096);
+    let with_entries = batches(&disk).into_iter().filter(|batch| batch.len > 8192);
     for BatchSpan { path, offset, len } in with_entries.rev().take(6) {
-        for at in effort::sample((offset..offset + 64).chain((offset..offset + 13_600).step_by(47)))
-        {
-            let damaged = disk.fork();
+        let unprotected = disk.fork();
+        destroy_trailer(&unprotected, &path, offset);
+        for at in effort::sample((offset..offset + 64).chain((offset..offset + 8180).step_by(47))) {
+            let damaged = unprotected.fork();
             damaged.flip(&path, at, 0x10);
             assert!(is_refused(&damaged), "{path}, byte {at}");
         }
@@ -187,9 +190,12 @@ fn damage_before_the_last_batch_of_a_recycled_log_is_refused() {
 fn recovery_refuses_a_log_with_a_stale_end_marker_before_later_batches() {
     let (disk, mut known) = recycled_log();
     append(&mut open(&disk, &mut known), &[3000, 3000, 100, 100]).unwrap();
-    for BatchSpan { path, offset, .. } in batches(&disk).into_iter().rev().skip(1).take(2) {
+    for BatchSpan { path, offset, .. } in
+        batches(&disk).into_iter().filter(|batch| batch.offset > 64).rev().skip(1).take(2)
+    {
         let damaged = disk.fork();
-        let mut bytes = disk.content(&path).unwrap();
+        destroy_trailer(&damaged, &path, offset);
+        let mut bytes = damaged.content(&path).unwrap();
         let end = data::written_len(&bytes);
         bytes.copy_within(end..end + 8, offset.try_into().unwrap());
         damaged.set_content(&path, &bytes);
@@ -247,7 +253,7 @@ fn an_operator_may_delete_free_segments_while_the_node_runs() {
         }
         node.store.set_recycling(free_bytes_max);
         while node.trim().unwrap() {}
-        append(&mut node, &[904; 14]).unwrap();
+        append(&mut node, &[540; 14]).unwrap();
         open(&disk, &mut known);
     }
 }

@@ -16,7 +16,7 @@ fn id(index: u64, term: u64) -> EntryId {
     EntryId { index: Index(index), term: Term(term) }
 }
 
-/// Builds a log with entries up to `last`, each in a batch of its own. A segment holds 15 of them.
+/// Builds a log with entries up to `last`, each in a batch of its own. A segment holds 7 of them.
 fn log_up_to(last: u64) -> Log {
     let mut log = Log::new();
     for index in 2..=last {
@@ -44,8 +44,10 @@ fn place(disk: &FakeDisk, index: u64) -> (String, usize) {
     disk.files().into_iter().rev().find_map(find).unwrap()
 }
 
+/// Damages an entry and the trailer of its batch, so that it cannot be rebuilt.
 fn damage(disk: &FakeDisk, index: u64, rot: Rot) {
     let (path, offset) = place(disk, index);
+    destroy_trailer(disk, &path, offset as u64);
     disk.rot(&path, offset, rot, 1);
 }
 
@@ -170,7 +172,7 @@ fn the_last_entry_of_a_truncated_log_is_known_only_after_a_clean_stop() {
         if is_clean {
             log.store.close().unwrap();
         }
-        damage(&log.disk, 7, Rot::Truncated);
+        damage(&log.disk, 8, Rot::Truncated);
         assert_eq!(floor(&restart(&log.disk).0), Some(expected));
     }
 }
@@ -361,9 +363,9 @@ fn a_flipped_bit_in_any_recorded_batch_is_noticed_and_forgets_no_entry() {
 
 #[test]
 fn no_segment_is_deleted_while_a_copy_of_the_metadata_file_still_names_it() {
-    let mut log = log_up_to(15);
-    take_snapshot(&mut log.store, id(15, 1));
-    log.store.compact(Index(15)).unwrap();
+    let mut log = log_up_to(7);
+    take_snapshot(&mut log.store, id(7, 1));
+    log.store.compact(Index(7)).unwrap();
     while log.store.segment_step().unwrap() {
         while log.store.needs_trim() {
             log.store.trim_slice().unwrap();
@@ -505,7 +507,7 @@ fn the_encoding_of_the_metadata_file_promised_matches_its_pinned_bytes() {
         (
             BLOCK_LEN,
             vec![
-                557_801_560_999,
+                556_857_202_609,
                 5,
                 5,
                 2,
@@ -513,7 +515,7 @@ fn the_encoding_of_the_metadata_file_promised_matches_its_pinned_bytes() {
                 1,
                 65_536,
                 107_193,
-                20_480,
+                40_960,
                 3,
                 1,
                 0,

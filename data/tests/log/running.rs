@@ -464,7 +464,7 @@ fn the_log_works_on_a_real_disk() {
         _ => {}
     })
     .expect("it can be listed");
-    assert_eq!(batches, 1 + 198 + 1 + 14, "each segment begins with an empty one");
+    assert_eq!(batches, 1 + 198 + 1 + 29, "each segment begins with an empty one");
 }
 
 #[test]

@@ -285,7 +285,7 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
             }
         }
         let name = "snapshot: sync failed: ";
-        let log = "log/0000000000000002.seg: ";
+        let log = "log/0000000000000003.seg: ";
         // A rename whose directory was not synced may last or not; and the installation is a write
         // to the log like any other.
         assert!(stopped[0].starts_with(name), "{stopped:?}");
@@ -599,7 +599,7 @@ fn a_large_file_is_deleted_in_slices() {
     let mut used = disk.used();
     let mut calls = 0;
     while node.trim().expect("the disk is healthy") {
-        assert!(used - disk.used() <= 4 << 20, "{used} bytes, then {}", disk.used());
+        assert!(used <= disk.used() + (4 << 20), "{used} bytes, then {}", disk.used());
         used = disk.used();
         calls += 1;
     }

@@ -103,7 +103,7 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
     let mut follower = Log::new();
     follower.save(vote(0, 3), 2, &(2..=20).map(|_| entry(0, &[8; 900])).collect::<Vec<_>>());
     for _ in 0..4 {
-        follower.save(vote(0, 3), 21, &[entry(0, &vec![8; 60_000])]);
+        follower.save(vote(0, 3), 21, &[entry(0, &vec![8; 48_000])]);
     }
     let disk = follower.disk;
     let mut store = follower.store;

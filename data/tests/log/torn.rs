@@ -26,7 +26,8 @@ fn tear_everywhere(log: &Log, with_batch: &Content) {
     let BatchSpan { path: segment, offset, len } = log.last_batch();
     let whole = log.disk.content(&segment).expect("the segment is there");
     let from = usize::try_from(offset).expect("test logs are short");
-    let batch = from..from + usize::try_from(len).expect("short");
+    let body_len = u32::from_le_bytes(whole[from + 8..from + 12].try_into().expect("four bytes"));
+    let batch = from..from + 64 + body_len as usize;
     // Of a long batch, only the first blocks are torn at every byte.
     for torn_at in effort::sample((0..=len + 8).filter(|at| *at < 5000 || at % 61 == 0)) {
         let disk = log.disk.fork();
@@ -127,7 +128,7 @@ fn a_torn_first_batch_of_a_segment_is_complete_or_absent() {
     let fill = |log: &mut Log| {
         log.fill_segments(3);
         // Leaves no space in segment 3 for the batch that follows.
-        log.append(&vec![1; 44_000]);
+        log.append(&vec![1; 24_000]);
     };
     let mut log = Log::new();
     fill(&mut log);
@@ -145,7 +146,7 @@ fn a_torn_batch_longer_than_a_segment_is_complete_or_absent() {
     let BatchSpan { path: segment, .. } = log.last_batch();
     assert_eq!(
         log.disk.content(&segment).map(|bytes| bytes.len()),
-        Some(4 * (72 << 10)),
+        Some(4 * (80 << 10)),
         "four times as long as the batch"
     );
     tear_everywhere(&log, &with_batch);

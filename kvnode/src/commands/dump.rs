@@ -63,7 +63,7 @@ struct Printer<W: Write> {
     seen_anything: bool,
     damage: Vec<String>,
     /// The description of a damaged batch of log records that no intact batch has followed yet. At
-    /// the end of the log it is a torn write, which the next start cuts off.
+    /// the end of the log it is probably a torn write.
     torn: Option<String>,
     /// An incomplete record of the snapshot's content.
     partial: Vec<u8>,
@@ -326,7 +326,7 @@ impl<W: Write> Printer<W> {
 
     fn finish(mut self) -> Verdict {
         if self.torn.take().is_some() {
-            self.line("  (no valid batch follows: a torn write, truncated at the next start)");
+            self.line("  (no valid batch follows: the next start rebuilds it, or cuts it off)");
         }
         let unwritten = self.unwritten.or_else(|| self.out.flush().err());
         match unwritten {

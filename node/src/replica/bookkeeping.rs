@@ -98,7 +98,7 @@ impl Replica {
     /// last: heavy writers could need one in every turn, but the other work finishes while their
     /// save waits.
     fn urgent_step(&mut self) -> Result<bool, StoreError> {
-        if self.store.has_unrecorded_roster() {
+        if self.store.has_urgent_record() {
             return self.store.record_step().map(|()| true);
         }
         // A repair ends only when the damaged files are gone.
