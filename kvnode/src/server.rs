@@ -476,7 +476,7 @@ impl Server {
                     }
                     match wire::decode_peer(frame)? {
                         PeerFrame::Ping => {
-                            let timings = node.timings(clock.micros(received));
+                            let timings = node.timings(from, clock.micros(received));
                             wire::encode_pong(timings, output.buffer())
                         }
                         PeerFrame::Pong { .. } | PeerFrame::Progress => {

@@ -17,9 +17,15 @@ pub enum Event {
     /// All initial members have announced their disk ids in the log, so the new cluster starts to
     /// serve clients.
     Formed,
-    /// The leader has replaced entries that this node knows to be committed, from `index` on.
-    CommittedEntriesLost {
+    /// The cluster has committed another entry at `index` than this node, which serves nothing any
+    /// more.
+    Contradicted {
         index: Index,
+    },
+    /// This node has helped to elect a leader without knowing whether the bytes that it has cut off
+    /// after the entry `after` were acknowledged entries.
+    ElectedUnverified {
+        after: Index,
     },
     /// This follower lags behind its leader. It waits for a snapshot if `snapshot` is set, and
     /// otherwise for log entries.

@@ -62,7 +62,6 @@ struct Report {
     term: Term,
     leader: Option<NodeId>,
     formed: bool,
-    committed_conflict: Option<Index>,
 }
 
 impl Node {
@@ -78,7 +77,7 @@ impl Node {
         let floor = store.promised().floor;
         let roster = Roster::decode(&store.promised().roster).ok_or(OpenError::Promised)?;
         TooOld::check(&roster.level, config.level_max)?;
-        if floor.is_none() {
+        if floor.is_none() && store.promised().integrity.cut.is_none() {
             // The roster was made from an applied state, so its entries are committed.
             recovered.commit_index = recovered.commit_index.max(roster.index);
         }
@@ -114,6 +113,7 @@ impl Node {
         if let Some(floor) = floor {
             replica.begin_refill(floor, roster);
         }
+        replica.restore_integrity();
         for (index, membership) in memberships {
             replica.raft.membership_appended(index, membership);
         }
@@ -128,7 +128,6 @@ impl Node {
             term: replica.raft.term(),
             leader: None,
             formed: false,
-            committed_conflict: None,
         };
         let requests = Requests::new(bounds.page_bytes_max, mix(!replica.config.seed));
         let counters = Counters::new(now_us);
@@ -267,6 +266,7 @@ impl Node {
     /// that a former leader can no longer finish. Call it after every input to raft.
     pub(crate) fn role_may_have_changed(&mut self) {
         self.replica.encode_first_entry();
+        self.replica.record_integrity();
         let raft = &self.replica.raft;
         let leading = raft.is_leader().then(|| raft.term());
         if self.leading.is_some() && self.leading != leading {
@@ -298,14 +298,7 @@ impl Node {
     pub(crate) fn report(&mut self) {
         let raft = &self.replica.raft;
         let formed = self.state.members.formed();
-        let committed_conflict = raft.committed_conflict();
-        let now = Report {
-            role: raft.role(),
-            term: raft.term(),
-            leader: raft.leader(),
-            formed,
-            committed_conflict,
-        };
+        let now = Report { role: raft.role(), term: raft.term(), leader: raft.leader(), formed };
         let events = &mut self.replica.events;
         if now.formed && !self.reported.formed {
             events.push(Event::Formed);
@@ -326,11 +319,6 @@ impl Node {
                 u64::from(now.leader.is_some() && now.leader != self.reported.leader);
             events.push(Event::Role { role: now.role, term: now.term, leader: now.leader, reason });
         }
-        if let Some(index) = now.committed_conflict
-            && self.reported.committed_conflict.is_none()
-        {
-            events.push(Event::CommittedEntriesLost { index });
-        }
         self.reported = now;
     }
 
@@ -350,10 +338,10 @@ impl Node {
         !self.members().contains(me) && me.0 <= self.state.last_applied().index.0
     }
 
-    /// Returns the reply to every request if this node was removed, or runs on an old copy of its
+    /// Returns the reply to every request if this node was removed, is contradicted by its cluster, or runs on an old copy of its
     /// data. Such a node must serve nothing, since it would never hear that a user has lost a role.
     pub(crate) fn refusal_if_excluded(&self) -> Option<Reply> {
-        if let Some(message) = self.old_copy.clone() {
+        if let Some(message) = self.old_copy.clone().or_else(|| self.replica.contradiction()) {
             return Some(Reply::Unavailable { message });
         }
         let name = &self.replica.config.identity.name;

@@ -101,6 +101,11 @@ impl Node {
 
     /// Passes a message to raft, and stores the bytes of the entries that raft has accepted.
     fn step(&mut self, from: NodeId, message: Message, entries: &[CheckedEntry<'_>]) {
+        if let Message::Append { entries: metas, leader_commit, .. } = &message {
+            for (meta, entry) in metas.iter().zip(entries) {
+                self.replica.compare_entry(meta.id(), entry.encoded, *leader_commit);
+            }
+        }
         let raft = &mut self.replica.raft;
         // Raft takes all entries from the first one that it does not have, or none. The bytes from
         // there on are those of this message, even where an old entry had the same index: it was
@@ -225,16 +230,24 @@ impl Node {
         }
     }
 
-    /// Returns the measurements that this node sends in a pong at the time `now_us`.
-    pub fn timings(&self, now_us: u64) -> Timings {
+    /// Returns the measurements that this node sends to `to` in a pong at the time `now_us`.
+    pub fn timings(&self, to: NodeId, now_us: u64) -> Timings {
         let replica = &self.replica;
-        replica.timing.own(replica.history.own, replica.wall_clock.own_ms(now_us))
+        let hello = replica.announcements.heard.get(&to);
+        let takes_log = hello.is_some_and(|hello| wire::LEVEL_0_5 <= hello.level);
+        Timings {
+            log: takes_log.then(|| replica.raft.log_report()),
+            ..replica.timing.own(replica.history.own, replica.wall_clock.own_ms(now_us))
+        }
     }
 
     /// Records a peer's pong. `took` is the time that `PeerLinks::ponged` has returned.
     pub fn ponged(&mut self, peer: NodeId, took: Duration, timings: Timings, now_us: u64) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.replica.timing.ponged(peer, took_us, timings, now_us);
+        if self.replica.announcements.is_accepted(peer) {
+            self.replica.raft.peer_reported(peer, timings.log);
+        }
         self.replica.wall_clock.heard(peer, timings.wall_ms, took_us, now_us);
     }
 

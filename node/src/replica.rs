@@ -9,6 +9,7 @@ mod clock_notes; // logs the jumps of the wall clock
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
+mod integrity; // doubts about the log
 mod level; // the level of the cluster
 mod log_readers; // reads the log for archivers
 mod long_reads; // postpones saves for the pages of a list
@@ -67,6 +68,8 @@ pub struct Replica {
     pub(crate) digests: Digests,
     pub(crate) timing: Timing,
     pub(crate) repairs: Repairs,
+    /// The time since which this process reports an election in spite of a cut.
+    unverified_since_us: u64,
     pub(crate) bookkeeping: Bookkeeping,
     pub(crate) peer_reads: PeerReads,
     log_readers: LogReaders,
@@ -151,6 +154,7 @@ impl Replica {
             digests: Digests::default(),
             timing: Timing::default(),
             repairs: Repairs::default(),
+            unverified_since_us: now_us,
             bookkeeping: Bookkeeping::default(),
             peer_reads: PeerReads::default(),
             log_readers: LogReaders::default(),

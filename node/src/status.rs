@@ -134,6 +134,7 @@ impl Node {
                     avoids_leading: config.avoids_leading,
                     slows_writers_for: replica.snapshots.slows_writers_for(),
                 },
+                integrity: replica.log_integrity(),
             },
         }
     }

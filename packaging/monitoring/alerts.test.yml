@@ -23,6 +23,18 @@ tests:
         eval_time: 22m
         exp_samples: []
 
+  - name: a node has writes that the others have lost
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x10}
+      - {series: 'kvnode_finding{job="kvnode", instance="n1", severity="unfit", summary="it has writes that the cluster has lost, and serves nothing"}', values: _x4 1x6}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="KvnodeWritesLost", severity="critical"}', value: 1}
+          - {labels: '{alertname="KvnodeUnhealthy", severity="warning"}', value: 1}
+
   - name: all targets have gone
     interval: 1m
     input_series:

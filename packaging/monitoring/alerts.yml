@@ -31,6 +31,13 @@ groups:
           summary: "{{ $labels.job }} takes no writes: no node has a leader"
           description: A majority of the members must run and reach each other. `kvcli status` shows which are missing.
 
+      - alert: KvnodeWritesLost
+        expr: kvnode_finding{summary="it has writes that the cluster has lost, and serves nothing"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has writes that {{ $labels.job }} has lost"
+          description: Keep its data directory, which may be the last copy of those writes. `kvcli doctor` says how to rescue them.
+
       - alert: KvnodeWritesRefused
         expr: sum by (job, instance, outcome) (rate(kvnode_requests_total{kind="write", outcome=~"memory_full|disk_full|log_full"}[5m])) > 0
         for: 1m

@@ -197,6 +197,7 @@ impl Raft {
         }
         if vote_granted {
             self.hard_state.voted_for = Some(from);
+            self.elects(last);
             let timer = self.normal_timer();
             self.become_role(Role::Follower(Follower::new(None, timer)));
         }
@@ -365,6 +366,7 @@ impl Raft {
             self.hard_state,
             "{self} leads a term that is not on its disk"
         );
+        self.elects(self.log.last());
         let noop_index = self.log.last_index().next();
         let peers = self.membership.members().filter(|member| *member != self.config.id);
         self.become_role(Role::Leader(Leader {
@@ -470,6 +472,7 @@ impl Raft {
     fn is_up_to_date(&self, last: EntryId) -> bool {
         self.log.last().rank() <= last.rank()
             && self.floor.is_none_or(|floor| floor.rank() <= last.rank())
+            && self.cut_allows(last)
     }
 
     pub(crate) fn normal_timer(&mut self) -> Timer {

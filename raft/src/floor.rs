@@ -41,9 +41,12 @@ impl Raft {
     /// Forgets that the disk has lost entries, once the log on disk has caught up with `floor`, its
     /// last entry before the loss.
     pub(crate) fn check_floor(&mut self) {
+        self.floor = self.floor.filter(|floor| !self.has_saved_up_to(*floor));
+    }
+
+    /// Whether the log on disk is at least as up to date as one that ends with `last`.
+    pub(crate) fn has_saved_up_to(&self, last: EntryId) -> bool {
         let index = self.log.stable_index();
-        self.floor.take_if(|floor| {
-            self.log.term_at(index).is_some_and(|term| floor.rank() <= (term, index))
-        });
+        self.log.term_at(index).is_some_and(|term| last.rank() <= (term, index))
     }
 }

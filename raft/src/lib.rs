@@ -69,6 +69,8 @@ mod role; // follower, pre-candidate, candidate, leader
 // The node.
 mod raft; // inputs, outputs and the rules for terms: start here
 
+mod contradiction; // a node whose committed entries its leader lacks
+mod cut; // a node that may have lost entries
 mod election; // timers, pre-votes, votes
 mod floor; // a node that has lost entries
 mod in_memory; // which entries a leader can send
@@ -83,6 +85,7 @@ mod invariants; // checked after every step in tests
 mod state_hash; // compares nodes, for exhaustive tests
 
 pub use coverage::CoverageMarks;
+pub use cut::LogReport;
 pub use entry::{ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryKind, EntryMeta};
 pub use in_memory::InMemory;
 pub use invariants::Facts;

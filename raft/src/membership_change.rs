@@ -100,11 +100,17 @@ impl Raft {
         }
     }
 
-    /// Whether this node may stand for election. One that was removed still may while that is not
-    /// committed: perhaps only its log holds the removal, and nobody with a shorter log can be
-    /// elected (dissertation 4.2.2).
+    /// Whether this node may stand for election.
     pub(crate) fn may_stand(&self) -> bool {
+        self.is_eligible() && self.cut_allows(self.log.last())
+    }
+
+    /// Whether this node could be elected with the right log. One that was removed still can while
+    /// that is not committed: perhaps only its log holds the removal, and nobody with a shorter log
+    /// can be elected (dissertation 4.2.2).
+    pub(crate) fn is_eligible(&self) -> bool {
         self.floor.is_none()
+            && self.contradicted_at.is_none()
             && (self.membership.voters.contains(&self.config.id)
                 || self.replaced.had_voter(self.config.id))
     }

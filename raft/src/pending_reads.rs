@@ -69,6 +69,8 @@ pub(crate) struct FollowerReads {
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct PendingRequest {
     pub(crate) reads: Vec<ReadId>,
+    /// The follower's commit index when it asked. No correct answer is below it.
+    pub(crate) commit_index: Index,
     pub(crate) ticks: u32,
 }
 

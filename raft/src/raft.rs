@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::coverage::CoverageMarks;
+use crate::cut::Cut;
 use crate::entry::EntryMeta;
 use crate::in_memory::InMemory;
 use crate::log::LogPositions;
@@ -87,6 +88,10 @@ pub struct Raft {
     pub(crate) acknowledged_index: Index,
     /// The last entry that the log had before it was damaged, until the log has caught up again.
     pub(crate) floor: Option<EntryId>,
+    /// What the node knows of its peers' logs, while its own may lack entries that were cut off.
+    pub(crate) cut: Option<Cut>,
+    /// Whether the node has helped to elect a log that may lack such entries.
+    pub(crate) has_elected_unverified: bool,
     /// Whether elections need every vote, not a majority.
     pub(crate) every_vote: bool,
     /// Whether the disk is full. Then others should stand for election first, and the leader is
@@ -98,7 +103,8 @@ pub struct Raft {
     /// The voters to which a leader would hand over, the best first.
     pub(crate) successors: Vec<NodeId>,
     pub(crate) commit_index: Index,
-    pub(crate) committed_conflict: Option<Index>,
+    /// The committed entry for which the cluster has another one. Then the node is halted.
+    pub(crate) contradicted_at: Option<Index>,
     /// The last entry given to the caller to apply.
     pub(crate) handed_out: Index,
     pub(crate) applied_index: Index,
@@ -171,7 +177,7 @@ impl Raft {
             config,
             hard_state,
             commit_index: commit_index.min(log.last_index()).max(applied_index),
-            committed_conflict: None,
+            contradicted_at: None,
             handed_out: applied_index,
             applied_index,
             snapshot,
@@ -183,6 +189,8 @@ impl Raft {
             replaced: Replaced::default(),
             acknowledged_index: Index(0),
             floor: None,
+            cut: None,
+            has_elected_unverified: false,
             every_vote: false,
             disk_full: false,
             avoids_leading: false,
@@ -211,13 +219,14 @@ impl Raft {
             let overdue = reads.tick(ticks, self.timeouts.of_peer(*leader));
             self.read_results.failed.extend(overdue);
         }
+        self.tick_cut(ticks);
         self.tick_timer(ticks);
     }
 
     /// Handles a message from another node. This cannot fail: stale, repeated and invalid messages
     /// are ignored.
     pub fn step(&mut self, from: NodeId, message: Message) {
-        if from == self.config.id || !message.is_within_limits() {
+        if from == self.config.id || !message.is_within_limits() || self.contradicted_at.is_some() {
             return;
         }
         if let Message::PreVote { term, .. } | Message::RequestVote { term, .. } = message
@@ -370,6 +379,7 @@ impl Raft {
         self.saves.finish(id);
         self.log.finish_save();
         self.check_floor();
+        self.check_cut();
         self.count_own_vote();
         self.advance_commit();
     }
@@ -496,12 +506,6 @@ impl Raft {
     /// Returns the last entry known to be committed.
     pub fn commit_index(&self) -> Index {
         self.commit_index
-    }
-
-    /// Returns the first committed entry that a leader has tried to replace. `None`: that never
-    /// happened. Otherwise the data of other members was lost or restored.
-    pub fn committed_conflict(&self) -> Option<Index> {
-        self.committed_conflict
     }
 
     /// Returns the last entry that the state machine has applied.

@@ -18,7 +18,7 @@ use crate::message::{Message, ReadTag};
 use crate::pending_reads::{PendingRequest, ReadError, ReadId, ReadOrigin};
 use crate::raft::Raft;
 use crate::role::{Leader, Role};
-use crate::types::{Index, NodeId};
+use crate::types::{EntryId, Index, NodeId};
 
 impl Raft {
     /// Starts a linearizable read. It is returned in [`Released::reads`](crate::Released::reads)
@@ -60,8 +60,17 @@ impl Raft {
         if follower.leader != Some(from) {
             return;
         }
-        if let Some(asked) = follower.reads.asked.remove(&tag.round) {
-            follower.reads.count -= asked.reads.len();
+        let Some(asked) = follower.reads.asked.remove(&tag.round) else { return };
+        follower.reads.count -= asked.reads.len();
+        // This reply may come before any append has compared the logs. It names a committed entry
+        // of the leader's own term.
+        if index < asked.commit_index {
+            self.set_contradicted(index.next());
+        }
+        self.is_contradicted_by(EntryId { index, term: self.hard_state.term }, index);
+        if self.contradicted_at.is_some() {
+            self.read_results.failed.extend(asked.reads);
+        } else {
             self.read_results.confirmed.extend(asked.reads.into_iter().map(|read| (read, index)));
         }
     }
@@ -112,7 +121,11 @@ impl Raft {
         }
         self.read_rounds += 1;
         let tag = ReadTag { incarnation: self.config.incarnation, round: self.read_rounds };
-        let asked = PendingRequest { reads: mem::take(&mut follower.reads.waiting), ticks: 0 };
+        let asked = PendingRequest {
+            reads: mem::take(&mut follower.reads.waiting),
+            commit_index: self.commit_index,
+            ticks: 0,
+        };
         follower.reads.asked.insert(tag.round, asked);
         Some((leader, Message::ReadIndex { term: self.hard_state.term, tag }))
     }

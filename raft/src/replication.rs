@@ -327,6 +327,13 @@ impl Raft {
         if !is_well_formed(&append, term) || !self.follow(from) {
             return;
         }
+        let commit_index = self.commit_index;
+        let resent = append.entries.iter().map(EntryMeta::id);
+        let mut named =
+            [append.prev].into_iter().chain(resent.take_while(|id| id.index <= commit_index));
+        if named.any(|entry| self.is_contradicted_by(entry, append.leader_commit)) {
+            return;
+        }
         let bytes: usize = append.entries.iter().map(EntryMeta::encoded_len).sum();
         if self.log.has_unsaved()
             && self.config.unsaved_bytes_max < self.log.unsaved_bytes() + bytes
@@ -348,11 +355,6 @@ impl Raft {
         });
         if let Some(first) = first_new {
             let conflict = entries[first].index;
-            if conflict <= self.commit_index {
-                // No leader may replace committed entries (Leader Completeness, Raft 5.4).
-                self.committed_conflict.get_or_insert(conflict);
-                return;
-            }
             if conflict <= self.log.last_index() {
                 // A leader never replaces entries that it has appended in its term or confirmed in
                 // our log (Leader Append-Only, Raft 5.3), and we may have acknowledged them in this

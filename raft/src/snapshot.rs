@@ -103,6 +103,7 @@ impl Raft {
         self.membership_index = last.index;
         self.replaced.clear();
         self.check_floor();
+        self.check_cut();
         self.saves.log_replaced(self.is_dirty());
         if let Role::Follower(follower) = &self.role
             && let Some(leader) = follower.leader
@@ -113,7 +114,10 @@ impl Raft {
 
     pub(crate) fn handle_install_snapshot(&mut self, from: NodeId, last_included: EntryId) {
         let is_of_future_term = self.hard_state.term < last_included.term;
-        if is_of_future_term || !self.follow(from) {
+        if is_of_future_term
+            || !self.follow(from)
+            || self.is_contradicted_by(last_included, last_included.index)
+        {
             return;
         }
         if self.needs_snapshot(last_included) {

@@ -29,10 +29,12 @@ impl Raft {
             replaced,
             acknowledged_index,
             floor,
+            cut,
+            has_elected_unverified: _, // only reported
             every_vote,
             disk_full,
             commit_index,
-            committed_conflict: _, // only reported
+            contradicted_at,
             handed_out,
             applied_index,
             snapshot,
@@ -50,6 +52,8 @@ impl Raft {
             replaced,
             acknowledged_index,
             floor,
+            cut,
+            contradicted_at,
             every_vote,
             disk_full,
         )

@@ -135,7 +135,7 @@ impl Raft {
         let is_from_leader =
             matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));
         if is_from_leader
-            && self.floor.is_none()
+            && self.may_stand()
             && !self.disk_full
             && self.membership.voters.contains(&self.config.id)
         {

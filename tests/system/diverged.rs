@@ -4,9 +4,14 @@ use std::path::Path;
 
 use data::{Identity, Options, RealDisk, Store, init, read_identity};
 use raft::{EntryHeader, HardState, Index, Save, SaveId};
+use tests::cli::CommandOutput;
 use tests::client::Client;
+use tests::cluster::CALM_TICKS;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, wait_for, wait_until};
+use tests::{Cluster, host, unique, wait_for, wait_until};
+
+use crate::data_directory::contents;
+use crate::http;
 
 const WRITTEN: &[u8] = b"the value that everybody acknowledged";
 const CHANGED: &[u8] = b"the value that nobody ever has written";
@@ -98,4 +103,71 @@ fn a_node_whose_state_differs_from_a_majority_stops_and_names_the_index() {
         client.put("after", "1").map_err(|failed| format!("{failed:?}"))
     });
     assert_eq!(client.get("witness"), Ok(Some(WRITTEN.to_vec())));
+}
+
+/// One follower is down, and the other comes back from a snapshot of its machine. The two elect a
+/// leader that lacks the last writes. The node that has them starts last.
+#[test]
+fn a_node_whose_writes_the_cluster_has_lost_serves_nothing_and_lets_them_be_rescued() {
+    const NAME: &str =
+        "a_node_whose_writes_the_cluster_has_lost_serves_nothing_and_lets_them_be_rescued";
+    if host::lacks("curl", NAME) {
+        return;
+    }
+    let mut cluster = Cluster::prepare(3);
+    cluster.serve_http();
+    cluster.start_all_calm(CALM_TICKS);
+    cluster.wait_equal();
+    let (intact, restored) = cluster.leader_and_follower();
+    let absent = 3 - intact - restored;
+    cluster.kill(absent);
+    cluster.pause(restored);
+    let older = contents(&cluster.nodes[restored].data_dir);
+    cluster.resume(restored);
+    for value in ["first", "second", "third", "rescued"] {
+        cluster.kvcli_at([intact], ["put", "k", value]).expect_code(0);
+    }
+    // This write brings the commit index of the others to the disk.
+    cluster.kvcli_at([intact], ["put", "later", "1"]).expect_code(0);
+    cluster.kill(intact);
+    cluster.kill(restored);
+    for (path, bytes) in older {
+        std::fs::write(path, bytes).expect("the older file is put back");
+    }
+    for node in &mut cluster.nodes {
+        node.run_args.truncate(node.run_args.len() - 2); // the long election timeout
+    }
+    cluster.start_node(restored);
+    cluster.start_node(absent);
+    cluster.kvcli_at([restored, absent], ["--timeout", "60s", "put", "k", "new"]).expect_code(0);
+
+    for is_alone in [false, true] {
+        cluster.start_node(intact);
+        wait_until("it says why it serves nothing", WAIT_MAX, || {
+            let doctor = cluster.kvcli_at([intact], ["doctor"]).to_string();
+            doctor.contains("it has writes that the cluster has lost")
+                && doctor.contains("--rehearsal")
+        });
+        for path in ["/kv/k", "/kv/k?stale", "/readyz"] {
+            assert_eq!(http::get(&cluster, intact, path).status, "503", "{path}");
+        }
+        assert!(http::get(&cluster, intact, "/metrics").body.contains("it has writes that"));
+        cluster.kvcli(["status"]).expect_one_of(&[1, 3]);
+        if !is_alone {
+            assert_eq!(cluster.kvcli(["get", "k"]).expect_code(0).stdout, b"new");
+            // It must remember the contradiction without them.
+            cluster.kill(restored);
+            cluster.kill(absent);
+        }
+        assert!(cluster.terminate(intact).success());
+    }
+
+    let node = &cluster.nodes[intact];
+    let member = format!("{}={}:{}", node.name, unique::loopback(), unique::PEER_PORT);
+    let dir = node.data_dir.display().to_string();
+    CommandOutput::kvnode(["recover", "--rehearsal", "--data-dir", &dir, "--new-cluster", &member])
+        .expect_code(0);
+    cluster.start_node(intact);
+    let rescued = cluster.kvcli_at([intact], ["--timeout", "60s", "get", "k"]).expect_code(0);
+    assert_eq!(rescued.stdout, b"rescued");
 }

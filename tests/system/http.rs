@@ -26,9 +26,9 @@ fn start_calm() -> Cluster {
 
 /// The status code and the body of an HTTP response.
 #[derive(Debug, PartialEq)]
-struct Response {
-    status: String,
-    body: String,
+pub(crate) struct Response {
+    pub(crate) status: String,
+    pub(crate) body: String,
 }
 
 /// Runs `curl` with these arguments; returns the status and the body of the response.
@@ -44,7 +44,7 @@ fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> Response
     Response { status: status.to_owned(), body: body.to_owned() }
 }
 
-fn get(cluster: &Cluster, number: usize, path: &str) -> Response {
+pub(crate) fn get(cluster: &Cluster, number: usize, path: &str) -> Response {
     curl(cluster, number, path, &[])
 }
 

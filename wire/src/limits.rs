@@ -114,3 +114,8 @@ pub const MEMBERS_MAX: usize = 32;
 /// The ratio of a node's election timeout to the duration of a round trip plus a sync. A vote needs
 /// up to three syncs, and may wait for a fourth.
 pub const TIMEOUT_FACTOR: u64 = 5;
+
+/// The time for which a node that has cut off the end of its log waits for absent voters before it
+/// votes, in microseconds. After a power cut most machines are back within that time of each other,
+/// and one that is dead must not keep the cluster down.
+pub const CUT_WAIT_US: u64 = 30_000_000;

@@ -3,11 +3,11 @@
 
 use raft::{
     AppendOutcome, DiskId, ENTRY_HEADER_LEN, EntryHeader, EntryHeaderError, EntryId, EntryMeta,
-    Incarnation, Index, Message, NodeId, ReadTag, TERM_AND_INDEX_LIMIT, Term,
+    Incarnation, Index, LogReport, Message, NodeId, ReadTag, TERM_AND_INDEX_LIMIT, Term,
 };
 
 use crate::client::{Reply, Request};
-use crate::codec::{Address, DecodeError, Field, Reader, Rest, Variants};
+use crate::codec::{Address, DecodeError, Field, Reader, Rest, Trailing, Variants};
 use crate::command::user::Credentials;
 use crate::frame::kind::Kind;
 use crate::frame::{Frame, encode_frame, encode_kind_and_body};
@@ -123,6 +123,15 @@ encoded! {
         pub history_budget: Option<crate::HistoryBudget>,
         /// The node's wall clock, in milliseconds since 1970.
         pub wall_ms: u64,
+        /// Where the node's log ends, for a peer that has cut off the end of its own. It is left out
+        /// for a peer whose program supports less than level 7.
+        pub log: Option<LogReport> as Trailing<Option<LogReport>>,
+    }
+
+    extern struct LogReport {
+        last: EntryId,
+        is_complete: bool,
+        may_lead: bool,
     }
 
     extern enum Message {
@@ -731,6 +740,7 @@ mod tests {
             commit_ms: 3,
             history_budget: None,
             wall_ms: 4,
+            log: None,
         };
         encode_pong(timings, &mut pong);
         encode_progress(&mut progress);

@@ -131,6 +131,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
         NodeStatus,
         crate::client::status::NodeSetup,
         crate::client::status::NodeDetails,
+        crate::client::status::LogIntegrity,
         RoleName,
         MemberStatus
     );
@@ -150,7 +151,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
         HistoryStatus,
         AwaitedSnapshot
     );
-    compare!(Timings, Measured, RoundTrip);
+    compare!(Timings, raft::LogReport, Measured, RoundTrip);
     compare!(Txn<'_>, Compare<'_>, Relation, Operand<'_>, Step<'_>, LeaseKeys);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
     compare!(

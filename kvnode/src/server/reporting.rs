@@ -3,7 +3,6 @@
 use data::Notice;
 use node::Event;
 use raft::RoleName;
-use wire::PeerHello;
 
 use super::Server;
 use crate::server::notify;
@@ -13,16 +12,16 @@ impl Server {
         for event in events {
             match event {
                 Event::Formed => tracing::info!("all members are known: the cluster is formed"),
-                Event::CommittedEntriesLost { index } => {
-                    let PeerHello { name, peer_addr, .. } = self.node.hello(None);
-                    tracing::error!(
-                        "the cluster has lost committed entries, from {index} on: this node has \
-                         them, and most others do not, probably because they were restored from \
-                         older data. It cannot follow them. To continue with its data, stop all \
-                         nodes and see `kvnode help recover`; otherwise stop this node, and then: \
-                         kvcli member replace {name} {name}={peer_addr}"
-                    );
-                }
+                Event::Contradicted { index } => tracing::error!(
+                    "the cluster has lost committed entries: this node has another entry {index} \
+                     than its leader, probably because other members were restored from older \
+                     data. It serves nothing from now on, and keeps its files. `kvcli doctor` says \
+                     how to rescue its writes"
+                ),
+                Event::ElectedUnverified { after } => tracing::warn!(
+                    "going on without knowing what was cut off after entry {after}. If that was \
+                     damage, and not a torn write, acknowledged writes may be lost"
+                ),
                 Event::Behind { leader, snapshot: Some(snapshot) } => tracing::info!(
                     "behind, waiting for a snapshot from {}: {snapshot}",
                     self.node.name_of(*leader)
@@ -83,6 +82,9 @@ impl Server {
                          were cut off as an unfinished write"
                     );
                 }
+                Event::Disk(Notice::TailRebuilt { segment, offset }) => tracing::warn!(
+                    "{segment}: the block at offset {offset} was torn or damaged, and is rebuilt"
+                ),
                 Event::Disk(Notice::Damaged(damage)) => {
                     tracing::warn!("damage found, repairing it: {damage}")
                 }

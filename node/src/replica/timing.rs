@@ -149,6 +149,7 @@ impl Timing {
             commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
             history_budget,
             wall_ms,
+            log: None,
         }
     }
 }

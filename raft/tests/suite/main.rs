@@ -2,6 +2,8 @@
 
 mod builders;
 mod cluster;
+mod contradiction;
+mod cut;
 mod disk;
 mod hostile;
 mod lab_elections;

@@ -155,6 +155,37 @@ const REFUSED: Rule = Rule {
     summary: "refused by the others",
     next: &["replace it with a new, empty member: kvcli member replace NAME NAME=HOST:PORT"],
 };
+const CONTRADICTED: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it has writes that the cluster has lost, and serves nothing",
+    next: &[
+        "stop it, and copy its data directory, which may be the last with those writes: cp -a DIR \
+         COPY",
+        "make a separate cluster of the copy: kvnode recover --rehearsal --data-dir COPY \
+         --new-cluster NAME=127.0.0.1:7299",
+        "start that on addresses of its own: kvnode run --data-dir COPY --listen-client \
+         127.0.0.1:7199",
+        "save its keys, compare them with the cluster's, and write again what is missing: kvcli \
+         --endpoints 127.0.0.1:7199 dump",
+        "then move its data directory away, and give it an empty one: kvcli member replace NAME \
+         NAME=HOST:PORT",
+    ],
+};
+const AWAITS_VOTERS: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "it has cut off the end of its log, and waits for the other voters before it votes",
+    next: &["start all other members, in case one has what was cut off: kvcli wait --all"],
+};
+const UNVERIFIED: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "it has cut off the end of its log, and had to go on without knowing what that held",
+    next: &[
+        "a power cut does that and loses nothing. Otherwise, see whether the disk has failed: \
+         journalctl --dmesg",
+        "start any member that is still away. If it has applied writes that are lost, it says how \
+         to rescue them: kvcli doctor",
+    ],
+};
 const REFILLING: Rule = Rule {
     severity: Severity::Unfit,
     summary: "it has lost entries, and gets them again",
@@ -367,11 +398,18 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |rule, text| found.push(Finding { rule, text });
     // Each of these problems usually causes the later ones, so only the first is reported.
-    if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
+    if let Some(index) = setup.integrity.contradicted_at {
+        let text = format!("{}: their logs differ at position {}", CONTRADICTED.summary, index.0);
+        add(&CONTRADICTED, Some(text));
+    } else if !node.refused.is_empty() && (node.leader.is_none() || behind > 0) {
         add(&REFUSED, Some(format!("refused by the others: {}", node.refused)));
     } else if setup.refilling {
         let rule = if node.leader.is_some() { &REFILLING } else { &NO_SOURCE };
         add(rule, Some(format!("{}. {}", rule.summary, setup.damage)));
+    } else if let Some(ms) = setup.integrity.cut_wait_ms.filter(|_| node.leader.is_none()) {
+        let seconds = ms.div_ceil(1000);
+        let text = format!("{}: {seconds} s more once a majority is up", AWAITS_VOTERS.summary);
+        add(&AWAITS_VOTERS, Some(text));
     } else if node.leader.is_none() {
         add(&NO_LEADER, None);
     } else if let Some(peer) = node
@@ -441,6 +479,13 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     if !setup.refilling && !setup.damage.is_empty() {
         let rule = if node.disk_full { &NO_SPACE_TO_REPAIR } else { &DAMAGED };
         add(rule, Some(format!("{}: {}", rule.summary, setup.damage)));
+    }
+    if let Some(after) = setup.integrity.unverified_after {
+        let text = format!(
+            "{}: if that was damage, and not a torn write, writes after position {} may be lost",
+            UNVERIFIED.summary, after.0
+        );
+        add(&UNVERIFIED, Some(text));
     }
     if BAD_DISK_REPAIRS <= setup.repairs {
         add(

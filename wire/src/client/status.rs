@@ -156,6 +156,22 @@ encoded! {
         /// The node's clock, memory and disk reads. Every field that is added after this one is
         /// also encoded as `Later`, because the previous release does not send it.
         pub details: NodeDetails as Later<NodeDetails>,
+        /// The node's doubts that its log has the same entries as the cluster's.
+        pub integrity: LogIntegrity as Later<LogIntegrity>,
+    }
+
+    /// The reasons to doubt that a node's log has the same entries as the cluster's.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub struct LogIntegrity {
+        /// A committed entry of the node, for which the cluster has committed another one. The node
+        /// then serves nothing.
+        pub contradicted_at: Option<Index>,
+        /// The entry after which the node has cut off its log, if it has helped to elect a leader in
+        /// the last day without knowing whether it had acknowledged later ones.
+        pub unverified_after: Option<Index>,
+        /// For how many more milliseconds the node waits for other voters before it votes, because
+        /// it has cut off the end of its log.
+        pub cut_wait_ms: Option<u64>,
     }
 
     /// The part of a status that describes a node's clock, memory and disk reads.
@@ -433,6 +449,7 @@ mod tests {
                     avoids_leading: false,
                     slows_writers_for: None,
                 },
+                integrity: LogIntegrity::default(),
             },
         }
     }
@@ -485,7 +502,7 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {
-            let lacks_only_details = len == bytes.len() - 44;
+            let lacks_only_details = [bytes.len() - 47, bytes.len() - 3].contains(&len);
             assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), lacks_only_details, "{len}");
         }
         bytes.extend_from_slice(b"and more");

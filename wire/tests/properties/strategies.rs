@@ -609,6 +609,11 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                         warnings: String::new(),
                         lacks_admin: voter,
                         details: Default::default(),
+                        integrity: wire::client::status::LogIntegrity {
+                            contradicted_at: voter.then_some(Index(n[0])),
+                            unverified_after: disk_full.then_some(Index(n[1])),
+                            cut_wait_ms: formed.then_some(n[2]),
+                        },
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
                             received_bytes: n[0],
                             total_bytes: n[1],
@@ -924,7 +929,8 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = PeerFrame<'static>> {
                 next_sync_ms,
                 commit_ms,
                 history_budget: Some(Default::default()),
-                wall_ms: 7
+                wall_ms: 7,
+                log: (commit_ms % 2 == 0).then(Default::default),
             }
         }),
         Just(PeerFrame::Progress),

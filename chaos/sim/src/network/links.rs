@@ -83,7 +83,8 @@ pub(crate) fn read_pings(world: &mut World, node: usize, listens_since_us: u64) 
                 ping.read_us = ping.read_us.max(listens_since_us);
                 let host = &world.hosts[node];
                 let now_us = host.clock.micros(world.now_us);
-                ping.answer = host.process.as_ref().map(|running| running.timings(now_us));
+                let to = world.hosts[peer].identity.node;
+                ping.answer = host.process.as_ref().map(|running| running.timings(to, now_us));
             }
             receive_pong(world, node, peer, purpose);
         }
@@ -115,7 +116,8 @@ fn receive_pong(world: &mut World, node: usize, peer: usize, purpose: Purpose) {
         return link_ended(world, node, peer, purpose, Disconnect::ByPeer);
     };
     let member = host.identity.node;
-    let answer_now = || answering.timings(host.clock.micros(world.now_us));
+    let asking = world.hosts[node].identity.node;
+    let answer_now = || answering.timings(asking, host.clock.micros(world.now_us));
     let timings = ping.answer.unwrap_or_else(answer_now);
     let host = &mut world.hosts[node];
     let took =
