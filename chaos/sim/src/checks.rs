@@ -88,6 +88,12 @@ impl Checker {
             Some(before) => raft.check(&before.facts),
             None => self.note_start(id, raft.hard_state()),
         }
+        must!(
+            raft.contradicted_at().is_none(),
+            "a leader must have all committed entries (Raft 5.4)",
+            "{id} has halted, because its leader contradicts {:?}",
+            raft.contradicted_at()
+        );
         self.reached.count(&mut self.paths);
         self.update_members(raft);
         self.logs.take_written(id, disk);

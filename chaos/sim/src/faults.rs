@@ -126,6 +126,9 @@ pub enum Fault {
     /// A disk damages a file, at a place that `pick` selects. With `down_us` its process is killed
     /// first. Skipped if the intact disks would be no majority.
     Damage { target: Target, rot: Rot, pick: u64, down_us: Option<u64> },
+    /// The power fails, and `blocks` blocks of one of the last batches in the log are damaged, which
+    /// `pick` selects. One block may hit any number of nodes. More are skipped like a `Damage`.
+    DamageTail { target: Target, rot: Rot, blocks: usize, pick: u64, down_us: u64 },
     /// A data directory is deleted and created again. Skipped if the unwiped disks would be no
     /// majority any more.
     Wipe { node: usize, down_us: u64 },
@@ -226,6 +229,7 @@ impl Fault {
             Fault::SlowSyncs { sync_us, count, .. } => sync_us * u64::from(*count),
             Fault::Install { order, every_us, .. } => order.len() as u64 * every_us,
             Fault::Damage { down_us, .. } => down_us.unwrap_or(0),
+            Fault::DamageTail { down_us, .. } => *down_us,
             Fault::Reset { .. }
             | Fault::Replay { .. }
             | Fault::TransferLeader { .. }
@@ -251,7 +255,7 @@ impl Fault {
             Fault::SyncError { .. } => FaultKind::SyncErrors,
             Fault::WriteError { .. } => FaultKind::WriteErrors,
             Fault::FullDisk { .. } => FaultKind::FullDisks,
-            Fault::Damage { .. } => FaultKind::Damage,
+            Fault::Damage { .. } | Fault::DamageTail { .. } => FaultKind::Damage,
             Fault::Wipe { .. } => FaultKind::Wipes,
             Fault::TransferLeader { .. } | Fault::Stop { .. } => FaultKind::Transfers,
             Fault::LoseMachine { .. } | Fault::FoundAgain { .. } => FaultKind::Replacements,

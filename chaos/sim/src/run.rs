@@ -2,6 +2,7 @@
 //! its state, or stop.
 
 use crate::checks::end;
+use crate::faults::damage::cut_wait_us;
 use crate::faults::recovery;
 use crate::faults::recovery::bound_us;
 use crate::machine::view::NodeView;
@@ -204,8 +205,8 @@ impl Run {
                 if self.world.now_us == end_us {
                     recovery::check_progress(&self.world);
                     recovery::calm_core(&mut self.world);
-                    self.phase =
-                        Phase::Core { deadline_us: end_us + bound_us(&self.world.plan.ticks) };
+                    let bound_us = bound_us(&self.world.plan.ticks) + cut_wait_us(&self.world);
+                    self.phase = Phase::Core { deadline_us: end_us + bound_us };
                 }
                 None
             }

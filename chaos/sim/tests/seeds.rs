@@ -210,7 +210,11 @@ fn run_profile(profile: Profile, minima: &[(Count, u64)]) {
 fn a_minority_with_damaged_disks_repairs_itself_without_violating_safety() {
     run_profile(
         Profile::Damage,
-        &[(|r| r.effects[Effect::Repaired], share(30)), (|r| r.effects[Effect::GarbledSector], 0)],
+        &[
+            (|r| r.effects[Effect::Repaired], share(30)),
+            (|r| r.effects[Effect::DamagedTail], share(30)),
+            (|r| r.effects[Effect::GarbledSector], 0),
+        ],
     );
 }
 

@@ -2,7 +2,7 @@
 
 use data::fake::Rot;
 use data::limits::BLOCK_LEN;
-use data::{Disk, DiskCall};
+use data::{Disk, DiskCall, Promised};
 
 use super::{Cluster, or_panic};
 use crate::faults::inject;
@@ -79,6 +79,23 @@ impl Cluster {
             }
         }
         assert!(host.damage.is_some(), "no file has the text");
+    }
+
+    /// Leaves garbage after the last batch of a node that is down, as if a power cut had torn the
+    /// next one.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the node is up, or if its last segment is full.
+    pub fn tear_log(&mut self, node: usize) {
+        assert!(!self.is_up(node), "n{} is up", node + 1);
+        let host = &self.world.hosts[node];
+        let promised = Promised::read(&mut host.disk.fork(), &host.identity).expect("it is intact");
+        let path = promised.segment.name.to_string();
+        let content = host.disk.content(&path).expect("the segment exists");
+        let end = data::written_len(&content);
+        assert!(end < content.len(), "{path} is full");
+        host.disk.rot(&path, end, Rot::GarbledBlock, 1);
     }
 
     /// Returns a copy of a node's data directory. The node may be running.

@@ -1,15 +1,17 @@
 //! Damages synced data, and finds out when a node has repaired it. It stays within the fault model
-//! (docs/operate/disks.md), so it spares:
+//! (docs/operate/disks.md). One block of a log may be damaged on every node, but other damage spares:
 //!
 //! - a majority of the disks;
 //! - one of the two copies of `identity` and of `promised`;
-//! - the last batches beyond what `promised` records, because their loss looks like a torn write;
 //! - a cluster that is not formed yet, because its elections need every vote.
+
+use std::ops::Range;
 
 use data::fake::Rot;
 use data::limits::BLOCK_LEN;
-use data::{FakeDisk, Options, Promised, Record, Store};
+use data::{FakeDisk, Notice, Options, Promised, Record, Store};
 use fastrand::Rng;
+use wire::limits::CUT_WAIT_US;
 
 use crate::faults::effects::Effect;
 use crate::faults::inject;
@@ -32,12 +34,7 @@ pub(crate) struct Damage {
 
 /// Injects a `Fault::Damage`, unless the fault model forbids it now.
 pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_us: Option<u64>) {
-    let is_whole = world.checker.members().voters.len() == world.hosts.len();
-    if !is_whole
-        || !inject::may_lose_disk(world, node)
-        || !world.formed
-        || world.hosts[node].is_former
-    {
+    if !may_lose_data(world, node) {
         return;
     }
     if down_us.is_some() {
@@ -45,13 +42,79 @@ pub(crate) fn damage(world: &mut World, node: usize, rot: Rot, pick: u64, down_u
     }
     let host = &mut world.hosts[node];
     let mut rng = Rng::with_seed(pick);
-    let Some((path, offset)) = (0..8).find_map(|_| draw_location(host, rot, &mut rng)) else {
+    let Some((path, offset)) = (0..8).find_map(|_| draw_location(host, &mut rng)) else {
         return;
     };
     host.disk.rot(&path, offset, rot, rng.u64(..));
     host.damage.get_or_insert_default().has_bad_copy |= !path.contains('/');
     world.report.effects[Effect::Damaged] += 1;
     record!(world, "n{}: {rot:?} at offset {offset} of {path}", node + 1);
+}
+
+/// Injects a `Fault::DamageTail` on a running node, unless the fault model forbids it now.
+pub(crate) fn damage_tail(
+    world: &mut World,
+    node: usize,
+    rot: Rot,
+    blocks: usize,
+    pick: u64,
+    down_us: u64,
+) {
+    // The node must rebuild one block by itself, so the checks are not told of it.
+    let may_lose = 1 < blocks || world.hosts[node].damage.is_some();
+    if may_lose && !may_lose_data(world, node) {
+        return;
+    }
+    process::kill(world, node, Death::Power, Some(down_us));
+    let host = &mut world.hosts[node];
+    let mut rng = Rng::with_seed(pick);
+    let Some((path, batches)) = last_segment(host) else { return };
+    // The very last one may be torn, and the one before it acknowledged.
+    let Some(batch) = rng.choice(batches.into_iter().rev().take(2)) else { return };
+    let first = if rng.bool() { batch.start } else { rng.usize(batch) };
+    let len = host.disk.content(&path).map_or(0, |content| content.len());
+    for offset in (first..len).step_by(BLOCK_LEN).take(blocks) {
+        host.disk.rot(&path, offset, rot, rng.u64(..));
+    }
+    if may_lose {
+        host.damage.get_or_insert_default();
+    }
+    world.report.effects[Effect::DamagedTail] += 1;
+    record!(world, "n{}: {rot:?} in {blocks} blocks from offset {first} of {path}", node + 1);
+}
+
+/// Returns whether the fault model lets this node lose data now.
+fn may_lose_data(world: &World, node: usize) -> bool {
+    let is_whole = world.checker.members().voters.len() == world.hosts.len();
+    is_whole && inject::may_lose_disk(world, node) && world.formed && !world.hosts[node].is_former
+}
+
+/// Returns the path of the last segment of a node's log, and the bytes of each batch in it.
+fn last_segment(host: &Host) -> Option<(String, Vec<Range<usize>>)> {
+    let disk = &mut stopped(&host.disk);
+    let last = Promised::read(disk, &host.identity).ok()?.segment.name;
+    let mut is_last = false;
+    let mut batches = Vec::new();
+    let position = |offset: u64| usize::try_from(offset).expect("a segment fits into memory");
+    data::inspect(disk, &mut |record| match record {
+        Record::Segment { name, .. } => is_last = name == last,
+        Record::Batch { offset, header, .. } if is_last => {
+            batches.push(position(offset)..position(offset + header.batch_len()));
+        }
+        _ => {}
+    })
+    .expect("a fake directory can be listed");
+    Some((last.to_string(), batches))
+}
+
+/// Returns the time for which the healthy majority may rightly wait for the other voters, because
+/// one of its nodes has cut off the end of its log.
+pub(crate) fn cut_wait_us(world: &World) -> u64 {
+    let may_wait = |node: &usize| {
+        world.hosts[*node].process.as_ref().is_none_or(|running| running.raft().has_cut())
+    };
+    // The clock of a node may run slow.
+    if world.core.iter().any(may_wait) { 2 * CUT_WAIT_US } else { 0 }
 }
 
 /// Returns whether a power cut garbles a sector that this node is writing.
@@ -77,9 +140,12 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
     damage.check_at_us = world.now_us + CHECK_EVERY_US;
     let disk = stopped(&host.disk);
     disk.set_space(None);
-    let opens_whole = Store::open(disk, &host.identity, Options::default())
-        .is_ok_and(|(store, _)| store.damage().is_none());
-    if opens_whole && !running.status().setup.refilling {
+    let opens_whole =
+        Store::open(disk, &host.identity, Options::default()).is_ok_and(|(mut copy, _)| {
+            let is_harmless = |notice: &Notice| matches!(notice, Notice::TailCut { .. });
+            copy.end() == store.end() && copy.take_notices().iter().all(is_harmless)
+        });
+    if opens_whole && !running.status().setup.refilling && !running.raft().has_cut() {
         host.damage = None;
         record!(world, "the files of n{} are whole", node + 1);
     }
@@ -87,7 +153,7 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
 
 /// Draws a file and an offset to damage: mostly within written data, and often near the end of the
 /// log. Returns `None` if the fault model spares the drawn location.
-fn draw_location(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)> {
+fn draw_location(host: &Host, rng: &mut Rng) -> Option<(String, usize)> {
     let disk = &mut stopped(&host.disk);
     let promised = Promised::read(disk, &host.identity).ok()?;
     let last = promised.segment.name.to_string();
@@ -105,50 +171,13 @@ fn draw_location(host: &Host, rot: Rot, rng: &mut Rng) -> Option<(String, usize)
     let offset = rng.usize(from..len);
     let block = offset - offset % BLOCK_LEN;
     let offset = if rng.bool() { offset.min(block + rng.usize(..200)) } else { offset };
-    let is_allowed = if !path.contains('/') {
-        ["identity", "promised"].iter().all(|file| {
-            let copy = format!("{file}.copy");
-            disk.content(file) == disk.content(&copy)
-                && [file, &*copy].iter().all(|path| disk.survives(path, 0, 8))
-        })
-    } else {
-        path != last
-            || matches!(rot, Rot::Truncated | Rot::Deleted)
-            || (block as u64) < unproven_from(disk, &promised)
+    let has_intact_copies = |file: &&str| {
+        let copy = format!("{file}.copy");
+        disk.content(file) == disk.content(&copy)
+            && [file, &*copy].iter().all(|path| disk.survives(path, 0, 8))
     };
+    let is_allowed = path.contains('/') || ["identity", "promised"].iter().all(has_intact_copies);
     is_allowed.then_some((path, offset))
-}
-
-/// Returns the offset in the last segment from which recovery could mistake damage for a torn
-/// write, because nothing proves that those batches were synced. The very last batch may yet be
-/// torn, so it is no proof.
-fn unproven_from(disk: &mut FakeDisk, promised: &Promised) -> u64 {
-    let mut is_last = false;
-    let mut is_readable = false;
-    let mut later = Vec::new();
-    inspect(disk, |record| match record {
-        Record::Segment { name, header, .. } => {
-            is_last = name == promised.segment.name;
-            is_readable |= is_last && header.is_some();
-        }
-        Record::Batch { offset, header, intact: true } if is_last && promised.offset <= offset => {
-            later.push((offset, header))
-        }
-        _ => {}
-    });
-    let is_seal = |(_, header): &(u64, data::BatchHeader)| {
-        header.entry_count == 0
-            && header.first_index == promised.last.index.next()
-            && header.hard_state == promised.hard_state
-    };
-    match later.len() {
-        _ if !is_readable => promised.offset,
-        _ if later.iter().all(is_seal) => u64::MAX,
-        count => {
-            let (offset, _) = later[count.saturating_sub(2)];
-            offset
-        }
-    }
 }
 
 /// Returns a copy of the disk as after a kill, without the faults that are planned for it.
@@ -156,8 +185,4 @@ fn stopped(disk: &FakeDisk) -> FakeDisk {
     let copy = disk.fork();
     copy.kill();
     copy
-}
-
-fn inspect(disk: &mut FakeDisk, mut see: impl FnMut(Record<'_>)) {
-    data::inspect(disk, &mut see).expect("a fake directory can be listed");
 }

@@ -68,6 +68,8 @@ pub enum Effect {
     FullDisk,
     /// Synced data was damaged.
     Damaged,
+    /// One of the last batches of a log was damaged after a power cut.
+    DamagedTail,
     /// A power cut has garbled the sector that was being written.
     GarbledSector,
     /// A node has repaired its files.

@@ -190,6 +190,11 @@ pub(crate) fn fault(world: &mut World, index: usize) {
         Fault::Damage { target, rot, pick, down_us } => {
             damage::damage(world, targets(world, *target)[0], *rot, *pick, *down_us)
         }
+        Fault::DamageTail { target, rot, blocks, pick, down_us } => {
+            for node in running_targets(world, *target) {
+                damage::damage_tail(world, node, *rot, *blocks, pick ^ node as u64, *down_us);
+            }
+        }
         Fault::Wipe { node, down_us } => wipe(world, *node, Some(*down_us), index),
         Fault::TransferLeader { to } => {
             let to = to.map(|to| world.hosts[targets(world, to)[0]].identity.name.clone());

@@ -157,6 +157,12 @@ impl Display for Fault {
             Fault::Damage { target, rot, down_us: Some(down_us), .. } => {
                 write!(f, "kill {target} and damage a file ({rot:?}), down for {}", Ms(*down_us))
             }
+            Fault::DamageTail { target, rot, blocks, down_us, .. } => write!(
+                f,
+                "cut the power of {target} and damage {blocks} of the last blocks of the log \
+                 ({rot:?}), down for {}",
+                Ms(*down_us)
+            ),
             Fault::Wipe { node, down_us } => {
                 write!(f, "wipe the directory of n{}, down for {}", node + 1, Ms(*down_us))
             }

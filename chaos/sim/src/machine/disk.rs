@@ -235,9 +235,9 @@ impl WatchedDisk {
     }
 
     /// Adjusts the durability model to what a process recovered from a damaged disk, where
-    /// snapshots may be gone and the log may have begun anew. Call it before `recovered`. The
+    /// snapshots may be gone and the log may be cut or have begun anew. Call it before `recovered`. The
     /// checks of votes and leaders show whether the loss was safe.
-    pub(crate) fn recovered_from_damage(&self, recovered: &Recovered) {
+    pub(crate) fn recovered_from_damage(&self, recovered: &Recovered, has_cut: bool) {
         let durability = &mut *self.durability.borrow_mut();
         durability.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
         // The node may now need a snapshot or a segment whose removal a power cut has undone.
@@ -269,6 +269,21 @@ impl WatchedDisk {
             durability.pending.clear();
             durability.log = Log { base: recovered.base, entries: VecDeque::new() };
             durability.durable_to = recovered.base.index;
+            durability.hard_state = recovered.hard_state;
+        } else if has_cut {
+            // Entries that the lost batches had replaced are back.
+            let log = &mut durability.log;
+            let base = log.base.index;
+            let mut entries = recovered.entries.iter().filter(|meta| base < meta.index).peekable();
+            let mut first_lost = base.next();
+            while entries.next_if(|meta| log.term_at(meta.index) == Some(meta.term)).is_some() {
+                first_lost = first_lost.next();
+            }
+            let newest = log.entries.back().map_or(0, |(_, segment)| *segment);
+            log.cut(first_lost);
+            log.entries.extend(entries.map(|meta| (meta.term, newest)));
+            durability.pending.clear();
+            durability.durable_to = durability.log.last_index();
             durability.hard_state = recovered.hard_state;
         }
     }

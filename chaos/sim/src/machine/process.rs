@@ -90,7 +90,9 @@ pub(crate) fn start(world: &mut World, node: usize) {
         Err(error) => return recovery_failed(world, node, &NodeError::Snapshot(error)),
     };
     if host.damage.is_some() {
-        host.disk.recovered_from_damage(stored.recovered());
+        let promised = data::Promised::read(&mut host.disk.fork(), &host.identity);
+        let has_cut = promised.is_ok_and(|promised| promised.integrity.cut.is_some());
+        host.disk.recovered_from_damage(stored.recovered(), has_cut);
     }
     host.disk.recovered(host.identity.node, stored.recovered());
     let config = NodeConfig {

@@ -263,6 +263,13 @@ fn draw_one(kind: FaultKind, scope: &Scope, rng: &mut Rng) -> Fault {
                 down_us: (0..node_count).map(|_| down_us(rng)).collect(),
             }
         }
+        FaultKind::Damage if rng.bool() => Fault::DamageTail {
+            target: if rng.u32(0..3) == 0 { Target::All } else { somebody(rng) },
+            rot: Rot::OF_BLOCKS[rng.usize(..Rot::OF_BLOCKS.len())],
+            blocks: if rng.bool() { 1 } else { rng.usize(2..=6) },
+            pick: rng.u64(..),
+            down_us: down_us(rng) / 4,
+        },
         FaultKind::Damage => {
             let rot = Rot::ALL[rng.usize(..Rot::ALL.len())];
             // The watched disk cannot tell what is durable in a file that was cut while it is open.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 /// The names of all rare code paths that runs should reach.
-pub const RARE_PATHS: [&str; 54] = [
+pub const RARE_PATHS: [&str; 57] = [
     // Elections.
     "a leader that no majority answers steps down",
     "a leader that was removed steps down",
@@ -44,6 +44,9 @@ pub const RARE_PATHS: [&str; 54] = [
     "a damaged log is refilled",
     "a damaged log is set aside",
     "damage is skipped at start",
+    "a block of the log is rebuilt at start",
+    "a block of a snapshot is rebuilt at start",
+    "a node elects a leader without knowing what it has cut off",
     "the scrub finds a damaged segment",
     "the scrub finds a damaged snapshot",
     "a segment is recycled",

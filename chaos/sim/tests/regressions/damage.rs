@@ -1,9 +1,12 @@
 //! Tests that a node repairs damaged files, and breaks no promise meanwhile.
 
 use data::fake::Rot;
+use raft::Message;
 use sim::Cluster;
 use wire::Op;
 use wire::client::health::{Context, findings};
+use wire::client::status::LogIntegrity;
+use wire::peer::PeerFrame;
 
 use crate::cluster;
 
@@ -22,6 +25,14 @@ struct Nodes {
 /// Returns a cluster in which only the leader and one follower hold `VALUE`, because the third node
 /// is down.
 fn held_by_two() -> (Cluster, Nodes) {
+    let (mut cluster, nodes) = just_acknowledged();
+    cluster.run_for_ms(500);
+    (cluster, nodes)
+}
+
+/// Returns a cluster like `held_by_two`, in which no node has recorded yet that its log reaches as
+/// far as `VALUE`.
+fn just_acknowledged() -> (Cluster, Nodes) {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     let clerk = cluster.clerk();
@@ -29,7 +40,6 @@ fn held_by_two() -> (Cluster, Nodes) {
     let behind = (leader + 2) % 3;
     cluster.crash(behind);
     cluster.done(clerk, Op::put(b"k", VALUE).into());
-    cluster.run_for_ms(500);
     (cluster, Nodes { leader, holder, behind })
 }
 
@@ -39,7 +49,7 @@ fn without_source(rot: Rot) -> (Cluster, Nodes) {
     let (mut cluster, nodes @ Nodes { leader, holder, .. }) = held_by_two();
     cluster.crash(leader);
     cluster.crash(holder);
-    cluster.damage(holder, VALUE, rot, 1);
+    cluster.damage(holder, VALUE, rot, if rot == Rot::Truncated { 1 } else { 2 });
     cluster.start(holder);
     (cluster, nodes)
 }
@@ -102,7 +112,7 @@ fn a_node_under_repair_still_refuses_a_peer_restored_from_an_old_disk_copy() {
     for node in 0..3 {
         cluster.crash(node);
     }
-    cluster.damage(damaged, VALUE, Rot::FlippedBit, 1);
+    cluster.damage(damaged, VALUE, Rot::FlippedBit, 2);
     cluster.restore_disk(copied, older);
     cluster.start(damaged);
     cluster.start(copied);
@@ -151,4 +161,112 @@ fn running_nodes_heal_from_memory_even_if_all_copies_of_a_write_are_damaged() {
         cluster.start(node);
     }
     cluster.agree(b"x", 3);
+}
+
+/// Returns a cluster whose nodes are all down, and in which `blocks` blocks of the last write of
+/// the follower that has acknowledged `VALUE` are damaged.
+fn with_damaged_last_write(rot: Rot, blocks: usize) -> (Cluster, Nodes) {
+    let (mut cluster, nodes) = just_acknowledged();
+    cluster.crash(nodes.holder);
+    cluster.crash(nodes.leader);
+    cluster.damage(nodes.holder, VALUE, rot, blocks);
+    (cluster, nodes)
+}
+
+fn assert_serves_the_value(cluster: &mut Cluster, nodes: &[usize]) {
+    cluster.agree(b"x", nodes.len());
+    cluster.run_for_ms(500);
+    for node in nodes {
+        assert_eq!(cluster.peek(*node, b"k").expect("it was acknowledged").value, VALUE);
+        assert_eq!(cluster.status(*node).setup.integrity, LogIntegrity::default());
+    }
+}
+
+#[test]
+fn one_damaged_block_of_the_last_write_loses_nothing_even_if_the_other_copy_stays_away() {
+    for rot in Rot::OF_BLOCKS {
+        let (mut cluster, Nodes { holder, behind, .. }) = with_damaged_last_write(rot, 1);
+        cluster.start(holder);
+        cluster.start(behind);
+        assert_serves_the_value(&mut cluster, &[holder, behind]);
+    }
+}
+
+#[test]
+fn a_destroyed_last_write_is_not_lost_if_the_other_copy_returns_within_half_a_minute() {
+    let (mut cluster, Nodes { leader, holder, behind }) =
+        with_damaged_last_write(Rot::GarbledBlock, 3);
+    // The first start erases the evidence.
+    cluster.start(holder);
+    cluster.crash(holder);
+    cluster.start(holder);
+    cluster.start(behind);
+    cluster.run_for_ms(29_000);
+    assert_eq!(cluster.leader(), None);
+    assert!(health_findings(&cluster, holder).contains("waits for the other voters"));
+    cluster.start(leader);
+    assert_serves_the_value(&mut cluster, &[0, 1, 2]);
+}
+
+#[test]
+fn a_destroyed_last_write_is_not_lost_if_the_other_copy_has_been_running_all_along() {
+    let (mut cluster, Nodes { leader, holder, behind }) = just_acknowledged();
+    cluster.crash(leader);
+    cluster.damage(leader, VALUE, Rot::ZeroedBlock, 2);
+    // It cannot win the election that the others could hold without it.
+    cluster.lose(move |from, _, frame| {
+        from == holder && matches!(frame, PeerFrame::Raft { message: Message::PreVote { .. }, .. })
+    });
+    cluster.start(leader);
+    cluster.start(behind);
+    cluster.run_for_ms(3_000);
+    assert_eq!(cluster.leader(), None);
+    cluster.lose(|_, _, _| false);
+    assert_serves_the_value(&mut cluster, &[0, 1, 2]);
+}
+
+#[test]
+fn a_running_leader_sends_a_destroyed_last_write_again_instead_of_refusing_the_node() {
+    let (mut cluster, Nodes { leader, holder, .. }) = just_acknowledged();
+    cluster.kill(holder);
+    cluster.damage(holder, VALUE, Rot::ZeroedBlock, 2);
+    cluster.start(holder);
+    assert_serves_the_value(&mut cluster, &[leader, holder]);
+}
+
+/// Returns a cluster whose nodes are all down, with torn logs.
+fn after_power_cut() -> Cluster {
+    let mut cluster = cluster();
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"k", VALUE).into());
+    cluster.run_for_ms(100);
+    for node in 0..3 {
+        cluster.crash(node);
+        cluster.tear_log(node);
+    }
+    cluster
+}
+
+#[test]
+fn a_cluster_serves_at_once_after_a_power_cut_that_tears_every_log() {
+    let mut cluster = after_power_cut();
+    for node in 0..3 {
+        cluster.start(node);
+    }
+    assert!(cluster.run_until(3_000, |cluster| cluster.leader().is_some()));
+}
+
+#[test]
+fn a_cluster_returns_by_itself_and_says_what_it_risks_if_that_power_cut_also_kills_a_machine() {
+    let mut cluster = after_power_cut();
+    cluster.start(0);
+    cluster.start(1);
+    assert!(cluster.run_until(33_000, |cluster| cluster.leader().is_some()));
+    cluster.agree(b"x", 2);
+    assert_eq!(cluster.peek(0, b"k").expect("it was acknowledged").value, VALUE);
+    // The warning outlasts a restart, and the wait does not.
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.agree(b"y", 2);
+    assert!(health_findings(&cluster, 0).contains("had to go on without knowing"));
 }

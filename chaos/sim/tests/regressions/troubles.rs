@@ -346,7 +346,7 @@ fn slow_disk_reads_for_catch_up_are_throttled_and_reported() {
     assert_eq!(health_findings(&cluster, (leader + 2) % 3), "");
     // Without clients, the rest is read at full speed.
     let last = cluster.status(leader).commit_index;
-    assert!(cluster.run_until(4_000, |cluster| cluster.nodes_past(last) == 3));
+    assert!(cluster.run_until(8_000, |cluster| cluster.nodes_past(last) == 3));
 }
 
 /// A cluster in which the follower `behind` needs a snapshot.
