@@ -336,8 +336,7 @@ impl Cluster {
     fn note_conditions(&mut self, coming: Option<Change>) {
         let mut changes = self.changes();
         changes.extend(coming);
-        let reaches = conditions::reaches(&self.layout, &changes);
-        self.connectivity.push(Connectivity { since: Instant::now(), reaches });
+        self.connectivity.push(Connectivity::now(&self.layout, &changes));
         self.monitor.slowdown.set(self.active.iter().map(|active| active.slowdown).sum());
     }
 

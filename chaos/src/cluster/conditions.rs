@@ -25,6 +25,24 @@ pub(crate) struct Connectivity {
     /// For each host, nodes first: the nodes with which it can exchange packets. A node that is up
     /// reaches itself.
     pub(crate) reaches: Vec<Vec<usize>>,
+    /// Whether an active fault may make a node cut off the end of its log.
+    pub(crate) may_cut_log: bool,
+}
+
+impl Connectivity {
+    /// Returns the connectivity that the faults in `changes` leave from now on.
+    pub(super) fn now(layout: &Layout, changes: &[Change]) -> Connectivity {
+        let may_cut_log = changes.iter().any(|change| {
+            matches!(change, Change::Processes(ProcessFault::Flip | ProcessFault::Truncate(_), _))
+        });
+        Connectivity { since: Instant::now(), reaches: reaches(layout, changes), may_cut_log }
+    }
+
+    /// Returns whether all voters are up and reach each other.
+    pub(crate) fn has_all_voters(&self, layout: &Layout) -> bool {
+        let reaches_all = |nodes: &Vec<usize>| (0..layout.voters).all(|node| nodes.contains(&node));
+        self.reaches[..layout.voters].iter().all(reaches_all)
+    }
 }
 
 /// The time that the active faults add to a sync or a round trip. Clones share the value.
@@ -60,7 +78,7 @@ pub(super) fn policy_of<'c>(link: Link, changes: impl Iterator<Item = &'c Change
 
 /// Returns, for each host, the nodes with which it can exchange packets while the faults in
 /// `changes` are active.
-pub(super) fn reaches(layout: &Layout, changes: &[Change]) -> Vec<Vec<usize>> {
+fn reaches(layout: &Layout, changes: &[Change]) -> Vec<Vec<usize>> {
     let stops = |change: &Change, host| match change {
         Change::Processes(ProcessFault::SlowDisk(_) | ProcessFault::ClockSkew(_), _) => false,
         Change::Processes(_, hosts) => hosts.contains(&host),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use checker::{Op, Outcome};
 use serde::Serialize;
+use wire::limits::CUT_WAIT_US;
 
 use super::scenario::Scenario;
 use crate::cluster::conditions::{Connectivity, has_majority};
@@ -58,6 +59,9 @@ impl Gap {
 
 /// Returns the parts of `run` in which a majority of the nodes could have served a client. Clients
 /// send their requests only to the first `asked` nodes.
+///
+/// A node that has cut its log waits for absent voters before it votes. So from a fault that may
+/// cause a cut until all voters have met again, a majority gets that time after each change.
 pub(crate) fn periods_with_majority(
     changes: &[Connectivity],
     run: Range<Instant>,
@@ -66,14 +70,22 @@ pub(crate) fn periods_with_majority(
 ) -> Vec<Range<Instant>> {
     let mut periods = Vec::new();
     let mut since = Some(run.start);
+    let mut may_wait = false;
     for change in changes.iter().filter(|change| run.contains(&change.since)) {
-        if has_majority(&change.reaches, layout, asked) {
-            since.get_or_insert(change.since);
-        } else {
+        // The damaged node itself counts as down while its fault is active.
+        let waits = may_wait && !change.may_cut_log && !change.has_all_voters(layout);
+        may_wait = waits || change.may_cut_log;
+        let has_majority = has_majority(&change.reaches, layout, asked);
+        if waits || !has_majority {
             periods.extend(since.take().map(|since| since..change.since));
+        }
+        if has_majority {
+            let due = change.since + Duration::from_micros(if waits { CUT_WAIT_US } else { 0 });
+            since = Some(since.map_or(due, |since| since.min(due)));
         }
     }
     periods.extend(since.map(|since| since..run.end));
+    periods.retain(|period| !period.is_empty());
     periods
 }
 
@@ -123,9 +135,11 @@ mod tests {
             Op::new(1, Call::Get { key: b"k".into() }, 0).ok(11 * S, Answer::Value(None)),
         ];
         let longest_s = |end_s, changes: &[(u64, &str)]| {
-            let changes = changes
-                .iter()
-                .map(|(s, words)| Connectivity { since: at(*s), reaches: reaches(words) });
+            let changes = changes.iter().map(|(s, words)| Connectivity {
+                since: at(*s),
+                reaches: reaches(words),
+                may_cut_log: false,
+            });
             let periods = periods_with_majority(
                 &Vec::from_iter(changes),
                 at(1)..at(end_s),
@@ -139,5 +153,29 @@ mod tests {
         assert_eq!(longest_s(21, &[(5, "- -"), (16, "0 0")]), (16, 4));
         assert_eq!(longest_s(21, &[(4, "- -")]), (1, 2), "before the first write");
         assert_eq!(longest_s(50, &[(60, "- -")]), (20, 30), "after the last write");
+    }
+
+    #[test]
+    fn the_wait_of_a_node_with_a_cut_log_is_left_out_only_while_a_voter_is_away() {
+        let start = Instant::now();
+        let at = |s| start + Duration::from_secs(s);
+        let periods_s =
+            |later: &[(u64, &str)]| {
+                let changes = [(10, "- 12 12 12")].iter().chain(later).map(|(s, words)| {
+                    Connectivity { since: at(*s), reaches: reaches(words), may_cut_log: *s == 10 }
+                });
+                let layout = Layout::numbered(3, 1);
+                let periods =
+                    periods_with_majority(&Vec::from_iter(changes), at(0)..at(99), &layout, 3);
+                let seconds = |moment: Instant| (moment - start).as_secs();
+                Vec::from_iter(
+                    periods.iter().map(|period| (seconds(period.start), seconds(period.end))),
+                )
+            };
+        let all = "012 012 012 012";
+        let two = "01 01 - 01";
+        assert_eq!(periods_s(&[(12, two)]), [(0, 12), (42, 99)]);
+        assert_eq!(periods_s(&[(12, two), (20, all)]), [(0, 12), (20, 99)]);
+        assert_eq!(periods_s(&[(12, all), (20, two)]), [(0, 99)]);
     }
 }
