@@ -75,6 +75,12 @@ impl Survivor {
             || !self.state.users.is_empty()
     }
 
+    /// Returns the origin of the old cluster (a hash that tells it from all other clusters), or
+    /// `None` for a backup and for a cluster that has never served.
+    pub fn origin(&self) -> Option<u64> {
+        self.state.members.origin()
+    }
+
     /// Replaces the directory with that of a new cluster, whose only member is `new`. Returns the
     /// last entry of that cluster. `progress` gets the bytes written so far, and an estimate of the
     /// total.

@@ -1,6 +1,6 @@
 //! `kvnode recover`: a surviving directory becomes the first member of a new cluster.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use launcher::{Node, spawn};
 use nix::sys::signal::Signal;
@@ -11,6 +11,7 @@ use tests::{Cluster, CommandOutput, programs, unique};
 use wire::{Frame, Hello, Op, RefusedReason, Reply, Request, SessionId, WriteId};
 
 use crate::members::{join, wait_for_voters};
+use crate::tls::Secure;
 
 fn recover(dirs: &[&Path], more: &[&str]) -> CommandOutput {
     let dirs = dirs.iter().flat_map(|dir| ["--data-dir".to_owned(), dir.display().to_string()]);
@@ -124,6 +125,65 @@ fn recover_recommends_the_directory_with_the_newest_last_entry() {
         .expect_output(&["one --data-dir"]);
     cluster.start_all();
     cluster.wait_healthy();
+}
+
+/// Copies the directory of a running node, and returns the copy.
+fn copy_of(cluster: &mut Cluster, number: usize, name: &str) -> PathBuf {
+    let copy = cluster.path().join(name);
+    cluster.pause(number);
+    let mut cp = programs::command("cp");
+    cp.args(["-a", "-T"]).args([&cluster.nodes[number].data_dir, &copy]);
+    CommandOutput::run(cp, b"").expect_code(0);
+    cluster.resume(number);
+    copy
+}
+
+const NEW_CLUSTER: [&str; 2] = ["--new-cluster", "r=127.0.0.1:7217"];
+
+#[test]
+fn recover_refuses_while_a_majority_answers_with_or_without_tls_unless_it_is_a_rehearsal() {
+    let mut secure = Secure::prepare(3);
+    secure.cluster.start_all();
+    secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
+    for mut cluster in [Cluster::start(3), secure.cluster] {
+        cluster.kill(2);
+        let dir = cluster.nodes[2].data_dir.clone();
+        let identity = std::fs::read(dir.join("identity")).expect("a file");
+        let running = [0, 1].map(|number| cluster.nodes[number].peer_addr.clone());
+        recover(&[&dir], &NEW_CLUSTER).expect_code(75).expect_output(&[
+            &running[0],
+            &running[1],
+            "--rehearsal",
+        ]);
+        assert_eq!(std::fs::read(dir.join("identity")).expect("a file"), identity);
+        recover(&[&dir], &[&NEW_CLUSTER[..], &["--rehearsal"]].concat()).expect_code(0);
+    }
+}
+
+#[test]
+fn recover_refuses_a_copy_of_a_running_sole_node_but_not_once_another_cluster_has_its_address() {
+    let mut cluster = Cluster::start(1);
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    let copy = copy_of(&mut cluster, 0, "copy");
+    recover(&[&copy], &NEW_CLUSTER).expect_code(75).expect_output(&["still answers"]);
+    // The same arguments give a new cluster the same id.
+    cluster.kill_all();
+    std::fs::remove_dir_all(&cluster.nodes[0].data_dir).expect("its directory");
+    cluster.init(0).expect_code(0);
+    cluster.start_all();
+    cluster.wait_healthy();
+    recover(&[&copy], &NEW_CLUSTER).expect_code(0);
+}
+
+#[test]
+fn recover_does_not_count_a_hanging_member_and_names_a_minority_that_still_runs() {
+    let mut cluster = Cluster::start(3);
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    cluster.wait_equal();
+    cluster.kill(2);
+    cluster.pause(1);
+    let running = format!("still run: n1 at {}\n", cluster.nodes[0].peer_addr);
+    recover(&[&cluster.nodes[2].data_dir], &NEW_CLUSTER).expect_code(0).expect_output(&[&running]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `kvnode recover`: after a majority of the members is lost for good, one surviving directory
-//! becomes the first member of a new cluster. Offline.
+//! becomes the first member of a new cluster. Its node must be stopped.
+
+mod old_members; // whether the old cluster still runs
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -144,20 +146,12 @@ fn make_cluster(
 ) -> Result<(), Failure> {
     let _owner = ActingAs::owner_of(dir);
     let (old, _lock) = lock_stopped(dir)?;
-    // The last entries may take effect only now.
-    let mut trace = args.apply_trace.as_deref().map(ApplyTrace::open).transpose()?;
-    let mut traced = Ok(());
-    let mut applied = |_: &_, _: &_, applied: &_| {
-        if let (Some(trace), Ok(())) = (&mut trace, &traced) {
-            traced = trace.add(applied);
-        }
-    };
-    let survivor =
-        Survivor::read(open_disk(dir)?, &old, Bounds::default(), LEVEL_MAX, &mut applied)
-            .map_err(|error| load_failure(dir, &error))?;
-    traced
-        .and_then(|()| trace.as_mut().map_or(Ok(()), ApplyTrace::flush))
-        .or_exit(Exit::Io, || "cannot write to --apply-trace".to_owned())?;
+    // The last entries may take effect only now, so they are traced unless the command refuses.
+    let mut untraced = Vec::new();
+    let applied =
+        |_: &_, _: &_, applied: &_| untraced.extend(args.apply_trace.is_some().then_some(*applied));
+    let survivor = Survivor::read(open_disk(dir)?, &old, Bounds::default(), LEVEL_MAX, applied)
+        .map_err(|error| load_failure(dir, &error))?;
     if !survivor.has_data() {
         let message = format!(
             "{} holds no data yet. Use the directory of another member, or start over with \
@@ -166,13 +160,31 @@ fn make_cluster(
         );
         return Err(Exit::Config.with_message(message));
     }
+    if !args.rehearsal {
+        old_members::require_lost_majority(&survivor)?;
+    }
+    if let Some(mut trace) = args.apply_trace.as_deref().map(ApplyTrace::open).transpose()? {
+        untraced
+            .iter()
+            .try_for_each(|applied| trace.add(applied))
+            .and_then(|()| trace.flush())
+            .or_exit(Exit::Io, || "cannot write to --apply-trace".to_owned())?;
+    }
     let new = only_member(old.node, name, address)?;
     let last = survivor.state.last_applied();
     let position = first_position::choose(args.position, last.index, Duration::ZERO)?;
     found(survivor, position, dir, &new)?;
+    let of_old_members = match args.rehearsal {
+        true => {
+            "The old cluster is not affected. Run this one at other addresses, and keep the \
+                 clients of the old one away from it."
+        }
+        false => {
+            "The old members cannot join: delete their directories before they are used again."
+        }
+    };
     say(format_args!(
-        "{} is now {}, its only member, with everything up to {last}.\n{}\nThe old members cannot \
-         join: delete their directories before they are used again.",
+        "{} is now {}, its only member, with everything up to {last}.\n{}\n{of_old_members}",
         dir.display(),
         description(&new),
         next_steps(dir, position),

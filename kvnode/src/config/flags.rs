@@ -28,7 +28,9 @@ Options of each command: kvnode help COMMAND
 ";
 
 const RECOVER_HELP: &str = "Without --new-cluster nothing is changed: the command compares the \
-                            directories, names the best, and prints the next command.";
+                            directories, names the best, and prints the next command.\n\nWith \
+                            --new-cluster it first asks the recorded members, and exits 75 if a \
+                            majority of them answers.";
 
 /// A replica of kvraft.
 #[derive(Parser, Debug)]
@@ -440,6 +442,10 @@ pub(crate) struct RecoverArgs {
     /// of the old cluster cannot join it again
     #[arg(long, value_name = "NAME=HOST:PORT", value_parser = parse_member)]
     pub(crate) new_cluster: Option<(String, Address)>,
+    /// Make the new cluster even if the old one still runs, without asking its members. Both then
+    /// grant the same locks, so give a copy of the directory, and keep their clients apart
+    #[arg(long, requires = "new_cluster")]
+    pub(crate) rehearsal: bool,
     /// The first position of the new cluster, if the clock is wrong. No earlier cluster may have
     /// reached it [default: microseconds since 2026]
     #[arg(long, value_name = "N", requires = "new_cluster")]
