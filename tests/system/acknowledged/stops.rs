@@ -2,7 +2,7 @@
 //!
 //! The tests pause the node while they send, so that the signal finds the requests in its sockets.
 
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
 
@@ -37,7 +37,7 @@ fn send(cluster: &Cluster, number: usize, requests: &str) -> TcpStream {
 }
 
 /// Reads a connection to its end, which must not be a reset.
-fn responses(mut stream: TcpStream) -> String {
+fn responses(mut stream: impl Read) -> String {
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("responses, and a clean end");
     text
@@ -89,6 +89,29 @@ fn a_stopping_leader_follower_or_sole_node_runs_and_answers_all_pipelined_http_w
         cluster.start_node(number);
         assert_eq!(count(&cluster), CONNECTIONS * PIPELINED);
     }
+}
+
+#[test]
+fn a_stopping_node_runs_and_answers_the_writes_in_a_tls_connection() {
+    const PIPELINED: usize = 20;
+    let mut secure = crate::tls::Secure::prepare(1);
+    secure.cluster.serve_http();
+    secure.cluster.start_all();
+    secure.kvcli(&["wait", "--timeout", "100s"]).expect_code(0);
+    let [ca, certificate, key] =
+        ["ca.crt", "client-alice.crt", "client-alice.key"].map(|file| secure.certs.join(file));
+    let client = tls::Client::load(&ca, Some((&certificate, &key))).expect("certificates");
+    let mut stream = client.connect(send(&secure.cluster, 0, ""), &secure.host(0)).expect("TLS");
+    stream.write_all(INCR.as_bytes()).expect("an open connection");
+    stream.read_exact(&mut [0; "HTTP/1.1 200 ".len()]).expect("a response");
+    secure.cluster.pause(0);
+    for _ in 0..PIPELINED {
+        stream.write_all(INCR.as_bytes()).expect("an open connection");
+    }
+    stop_paused(&mut secure.cluster, 0);
+    let text = responses(stream);
+    assert_eq!(text.matches("HTTP/1.1 200 ").count(), PIPELINED, "{text}");
+    assert!(secure.cluster.wait_end(0).success());
 }
 
 #[test]
