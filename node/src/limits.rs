@@ -31,6 +31,10 @@ pub(crate) const FORWARDED_BYTES_MAX: usize = 4 << 20;
 /// The timeout of a forwarded request that makes no progress, in election timeouts.
 pub(crate) const FORWARDED_ELECTIONS_MAX: u64 = 10;
 
+/// How long a recovered or restored cluster grants no lock, because a holder that it does not know
+/// may still work. It is the default TTL of the locks of `kvcli` and of the Rust client.
+pub const LOCK_WAIT_MS: u64 = 15_000;
+
 /// How long a stopping node waits for a successor and for its writes, in election timeouts. A
 /// forwarded write has time to fail once, and to be repeated at the next leader.
 pub(crate) const STOP_ELECTIONS_MAX: u64 = 2 * FORWARDED_ELECTIONS_MAX;

@@ -6,6 +6,10 @@
 //! random, not derived from the members, so that two directories that are both recovered cannot mix
 //! either.
 
+pub(crate) mod old_holders; // the locks of the lost cluster
+#[cfg(test)]
+mod tests;
+
 use std::io::Read;
 
 use data::{Disk, Identity, InitError, Options};
@@ -24,6 +28,7 @@ use crate::stored::Stored;
 pub struct Survivor {
     pub state: State,
     hard_state: HardState,
+    is_from_backup: bool,
 }
 
 impl Survivor {
@@ -50,7 +55,8 @@ impl Survivor {
             let change = apply_next(&mut state, entry, level_max)?;
             applied(&state, entry, &change);
         }
-        Ok(Survivor { state, hard_state: HardState { voted_for: None, ..recovered.hard_state } })
+        let hard_state = HardState { voted_for: None, ..recovered.hard_state };
+        Ok(Survivor { state, hard_state, is_from_backup: false })
     }
 
     /// Reads a backup. `progress` gets the number of bytes that were read so far.
@@ -64,7 +70,7 @@ impl Survivor {
     ) -> Result<(Survivor, backup::Summary), backup::Error> {
         let (mut state, summary) = load_backup(backup::Reader::new(file)?, progress)?;
         state.members = Members::default();
-        Ok((Survivor { state, hard_state: HardState::default() }, summary))
+        Ok((Survivor { state, hard_state: HardState::default(), is_from_backup: true }, summary))
     }
 
     /// Returns whether the state may hold data, because its cluster has formed or it comes from a
@@ -81,6 +87,21 @@ impl Survivor {
         self.state.members.origin()
     }
 
+    /// Moves the state to `position`, the beginning of the new cluster, which must be above all
+    /// positions and versions so far.
+    ///
+    /// Clients of the old cluster may still rely on its locks. So the known ones stay held for
+    /// their full TTL, and no other is granted in the first `lock_wait_ms` of cluster time.
+    pub fn begin_at(&mut self, position: Index, lock_wait_ms: u64) {
+        self.state.renumber(position);
+        let start = self.state.moment();
+        // A backup brings back a past moment, in which each lease had only so much time left.
+        if !self.is_from_backup {
+            self.state.keyspace.leases.restart_renewable(start.time_ms);
+        }
+        old_holders::protect(&mut self.state.keyspace, start, lock_wait_ms);
+    }
+
     /// Replaces the directory with that of a new cluster, whose only member is `new`. Returns the
     /// last entry of that cluster. `progress` gets the bytes written so far, and an estimate of the
     /// total.
@@ -94,7 +115,7 @@ impl Survivor {
         new: &Identity,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<EntryId, InitError> {
-        let Survivor { mut state, hard_state } = self;
+        let Survivor { mut state, hard_state, .. } = self;
         state.members = only_member(&state.members, new);
         let position = state.position;
         let mut encoder = StateEncoder::begin(&mut state);

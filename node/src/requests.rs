@@ -17,6 +17,7 @@ mod queued; // writes that wait to be proposed or forwarded
 mod ranges; // ranges of keys, found by a key in them
 mod read_path; // what a read waits for, and its reply
 pub(crate) mod reads; // pending reads
+mod recovery_claims; // claims for the unknown holders of a lost cluster
 pub(crate) mod request_id; // where to send a reply
 mod reserve; // what a full store still accepts
 pub(crate) mod scans; // open scans

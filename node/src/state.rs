@@ -106,7 +106,7 @@ pub enum WriteResult {
 
 impl State {
     /// Moves a restored state to the log index `position`, which must be above all positions and
-    /// versions so far. Sessions, locks and the prefixes reserved for clients' caches are dropped.
+    /// versions so far. Sessions are dropped.
     pub fn renumber(&mut self, position: Index) {
         self.keyspace.renumber(position);
         // Sessions of the old cluster are refused. Those of new clients are born at `position` or

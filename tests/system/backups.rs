@@ -189,7 +189,7 @@ fn restore_refuses_a_damaged_backup_or_a_used_directory_and_changes_nothing() {
 }
 
 #[test]
-fn restore_and_recover_drop_locks_and_keep_log_positions_and_key_versions_increasing() {
+fn restore_and_recover_keep_locks_and_keep_log_positions_and_key_versions_increasing() {
     let mut cluster = Cluster::start(1);
     cluster.kvcli(["put", "k", "v"]).expect_code(0);
     let file = cluster.path().join("locked");
@@ -219,7 +219,7 @@ fn restore_and_recover_drop_locks_and_keep_log_positions_and_key_versions_increa
         } else {
             CommandOutput::run(cluster.nodes[0].recover_command(), b"")
         };
-        ran.expect_code(0).expect_output(&["until their TTL is over"]);
+        ran.expect_code(0).expect_output(&["locks stay held for a full TTL"]);
         cluster.start_all();
         for key in ["k", step] {
             let after = cluster.clerk().put(key, "v").expect("it serves");
@@ -228,7 +228,10 @@ fn restore_and_recover_drop_locks_and_keep_log_positions_and_key_versions_increa
                 "{step}: {before:?}, then {after:?}"
             );
         }
-        assert_eq!(cluster.kvcli(["lock", "--list"]).expect_code(0).stdout, b"");
+        cluster.kvcli(["lock", "job", "--wait", "0s", "--", "true"]).expect_code(1);
+        let listed = cluster.kvcli(["-o", "json", "lock", "--list"]).expect_code(0).stdout;
+        let listed = String::from_utf8_lossy(&listed).into_owned();
+        assert!(listed.lines().any(|line| !line.contains("(recovery)")), "{step}: {listed}");
     }
 }
 

@@ -8,7 +8,10 @@ use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{Cluster, CommandOutput, programs, unique};
-use wire::{Frame, Hello, Op, RefusedReason, Reply, Request, SessionId, WriteId};
+use wire::{
+    Frame, Hello, LockOp, NewLease, Op, RefusedReason, Reply, Request, SessionId, WriteId,
+    WriteOutcome,
+};
 
 use crate::members::{join, wait_for_voters};
 use crate::tls::Secure;
@@ -184,6 +187,52 @@ fn recover_does_not_count_a_hanging_member_and_names_a_minority_that_still_runs(
     cluster.pause(1);
     let running = format!("still run: n1 at {}\n", cluster.nodes[0].peer_addr);
     recover(&[&cluster.nodes[2].data_dir], &NEW_CLUSTER).expect_code(0).expect_output(&[&running]);
+}
+
+/// Asks for a lock with a TTL of an hour, and returns whether it is held at once.
+fn claim(cluster: &Cluster, name: &str) -> bool {
+    let (mut raw, welcome) = Raw::client(&cluster.nodes[0].client_addr);
+    let birth_index = welcome.applied_index;
+    let session = SessionId(birth_index.0.into());
+    let write_id = WriteId { session, birth_index, seq: 1, first_unanswered: 1 };
+    let lease = NewLease::Ttl { ttl_ms: 3_600_000 };
+    let mut command = Vec::new();
+    let op = Op::Lock(LockOp::Claim { name: name.as_bytes(), shared: false, lease });
+    wire::encode_write(&write_id, &op, &mut command);
+    raw.request(1, &Request::Write { command: &command });
+    match raw.reply().1 {
+        Reply::Written(written) => written.outcome == WriteOutcome::Done,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The test ends the wait by revoking the recovery lease, as an operator may.
+#[test]
+fn a_recovered_node_serves_keys_at_once_but_grants_no_held_lock_even_after_a_restart() {
+    let mut cluster = Cluster::start(1);
+    assert!(claim(&cluster, "known"));
+    cluster.kill_all();
+    let said = CommandOutput::run(cluster.nodes[0].recover_command(), b"").expect_code(0).stdout;
+    let said = String::from_utf8(said).expect("a text");
+    let (_, rest) = said.split_once("and lease ").expect("the recovery lease");
+    let (lease, _) = rest.split_once(' ').expect("more words");
+    cluster.start_all();
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    // On a very slow machine the wait may be over.
+    let is_over = |cluster: &Cluster| {
+        !String::from_utf8_lossy(&cluster.kvcli(["lease", "list"]).stdout).contains(lease)
+    };
+    assert!(!claim(&cluster, "unknown") || is_over(&cluster));
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.kvcli(["put", "k", "w"]).expect_code(0);
+    assert!(!claim(&cluster, "another") || is_over(&cluster));
+    assert!(cluster.kvcli(["lease", "revoke", lease]).code == 0 || is_over(&cluster));
+    assert!(claim(&cluster, "a third"));
+    assert!(!claim(&cluster, "known"));
+    let listed = cluster.kvcli(["-o", "json", "lock", "--list", "unknown"]).expect_code(0).stdout;
+    let listed: serde_json::Value = serde_json::from_slice(&listed).expect("one claim");
+    assert_eq!(listed["held"], true);
 }
 
 #[test]

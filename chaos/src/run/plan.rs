@@ -69,7 +69,7 @@ impl Step {
     }
 
     /// Returns whether the fault is `recover`, which rebuilds the cluster from one node. That
-    /// changes the versions of keys, and drops all locks and cache reservations.
+    /// changes the versions of keys, and prolongs leases, locks and cache reservations.
     pub(crate) fn recovers(&self) -> bool {
         matches!(self.fault, Fault::Process(ProcessFault::Recover, ..))
     }

@@ -191,7 +191,7 @@ impl Scenario {
         faults.retain(|kind| named.contains(kind) || is_in_all(kind, args, system, &scope));
         if matches!(workload, Workload::Registry | Workload::Locks | Workload::Cached) {
             if named.iter().any(|name| name == "recover") || steps.iter().any(Step::recovers) {
-                let why = "it ends locks and caches, and renumbers keys";
+                let why = "it prolongs leases, and renumbers keys";
                 return Err(Exit::Usage.with_message(format!(
                     "recover: {why}, which the workload {} forbids. Use mixed or bank",
                     workload.name()

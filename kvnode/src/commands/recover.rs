@@ -10,16 +10,16 @@ use std::time::Duration;
 use cli::{Progress, Service};
 use data::{Identity, InitError, InitialMember, LockGuard, RealDisk, Recovered};
 use node::Survivor;
-use node::limits::Bounds;
+use node::limits::{Bounds, LOCK_WAIT_MS};
 use raft::{ClusterId, DiskId, EntryId, Index, NodeId};
-use wire::LEVEL_MAX;
 use wire::address::Address;
+use wire::{LEVEL_MAX, LeaseId};
 
 use crate::commands::first_position;
 use crate::commands::init::{description, lock, open_disk, random_id};
 use crate::commands::run::{existing_identity, load_failure, open_failure};
 use crate::config::flags::RecoverArgs;
-use crate::exit::{Exit, Failure, OrExit, say, warn};
+use crate::exit::{Exit, Failure, OrExit, say};
 use crate::logs::apply_trace::ApplyTrace;
 use crate::owner::ActingAs;
 
@@ -220,7 +220,7 @@ pub(crate) fn found(
     dir: &Path,
     new: &Identity,
 ) -> Result<(), Failure> {
-    survivor.state.renumber(position);
+    survivor.begin_at(position, LOCK_WAIT_MS);
     let mut progress = Progress::begin();
     let written = survivor.found_cluster(&mut open_disk(dir)?, new, |done, total| {
         progress.show_bytes("writing", done, Some(total))
@@ -234,10 +234,6 @@ pub(crate) fn found(
             anyhow::Error::new(error).context(format!("cannot write to {}", dir.display())),
         ),
     })?;
-    warn(
-        "all locks, caches and sessions have ended. Their old holders may act until their TTL is \
-         over: wait that long before you start the node",
-    );
     Ok(())
 }
 
@@ -246,9 +242,12 @@ pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
         Some(service) => service.systemctl("start"),
         None => format!("kvnode run --data-dir {}", dir.display()),
     };
+    let wait_s = LOCK_WAIT_MS / 1000;
+    let lease = LeaseId::granted_at(Index(position));
     format!(
         "Positions, fencing tokens and versions continue at {position}. Restart the clients of \
-         the old cluster.\nRun it, with its usual settings: {start}\nAdd other \
+         the old cluster.\nTheir locks stay held for a full TTL after the start, and lease {lease} \
+         holds all other locks for {wait_s} s.\nRun it, with its usual settings: {start}\nAdd other \
          members:               kvcli member add NAME=HOST:PORT"
     )
 }

@@ -13,6 +13,7 @@ use wire::{
 
 use super::request_id::{Caller, RequestId};
 use super::withdrawals::{Withdrawal, Withdrawals};
+use crate::new_cluster::old_holders::RECOVERY;
 use crate::replica::Replica;
 use crate::state::State;
 use crate::state::locks::ClaimId;
@@ -275,7 +276,7 @@ impl<'a> Access<'a> {
             .keyspace
             .locks
             .holder(&ClaimId::new(name, token))
-            .map(|holder| &*holder.user);
+            .map(|holder| if holder.host == RECOVERY { RECOVERY } else { &*holder.user });
         if is_admin(user) || self.owns(user, token, owner) {
             Ok(())
         } else {

@@ -212,6 +212,7 @@ impl Node {
         if self.uses_overdue_lease(op) {
             self.replica.append_expiry();
         }
+        self.claim_for_old_holder(op.op())?;
         self.replica.keys_since_expiry += op.key_count();
         let authored = self.with_author(&request.caller, write_id, op);
         let entry = self.append_command(authored.as_deref().unwrap_or(command))?;

@@ -358,20 +358,11 @@ impl Keyspace {
         is_valid
     }
 
-    /// Prepares restored keys for a new cluster: releases all locks and cached prefixes, and sets
-    /// the version and the last write of every key to the log index `position`. An entry raises the
-    /// highest version by one at most, so no version has ever been above its position. No view may
-    /// be open.
+    /// Prepares restored keys for a new cluster: sets the version and the last write of every key
+    /// to the log index `position`. An entry raises the highest version by one at most, so no
+    /// version has ever been above its position. No view may be open.
     pub(crate) fn renumber(&mut self, position: Index) {
         const KEYS_AT_ONCE: usize = 1024;
-        for claim in self
-            .locks
-            .list(ClaimId::default())
-            .map(|claim| ClaimId::new(claim.name, claim.token))
-            .collect::<Vec<ClaimId>>()
-        {
-            self.release(&claim);
-        }
         self.deleted_version_max = position.0;
         self.slots_digest = 0;
         let mut keys: Vec<Key> = Vec::new();

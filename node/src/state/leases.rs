@@ -135,6 +135,26 @@ impl Leases {
             && self.set_deadline(index, id, |lease| time_ms.saturating_add(lease.ttl_ms))
     }
 
+    /// Lets a lease that is alive at `time_ms` last for its full TTL from then, and for `ms_min` at
+    /// least. It never shortens a lease, and does not count as a renewal.
+    pub(crate) fn restart(&mut self, id: LeaseId, time_ms: u64, ms_min: u64) {
+        if self.is_alive(id, time_ms) {
+            self.set_deadline(self.table[&id].renewed, id, |lease| {
+                lease.end_ms.max(time_ms.saturating_add(lease.ttl_ms.max(ms_min)))
+            });
+        }
+    }
+
+    /// Restarts the leases that clients may have renewed in lost entries: all but those that came
+    /// with the TTL of a write, and were never renewed.
+    pub(crate) fn restart_renewable(&mut self, time_ms: u64) {
+        for (id, lease) in self.table.clone() {
+            if !lease.is_own || id.position() != Some(lease.renewed) {
+                self.restart(id, time_ms, 0);
+            }
+        }
+    }
+
     /// Revokes a lease by moving its deadline into the past; the caller deletes its keys. Returns
     /// false if the lease does not exist, or has expired.
     pub(crate) fn revoke(&mut self, index: Index, time_ms: u64, id: LeaseId) -> bool {

@@ -9,6 +9,8 @@ use wire::{
     Compare, Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, NewLease, Op,
 };
 
+use crate::report::failure::must;
+
 /// The expected leases at one log position, with the keys, lock requests and client caches that
 /// depend on them.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -19,6 +21,8 @@ pub(crate) struct Leases {
     /// The places in lock queues and the prefixes reserved by client caches, keyed by lock name or
     /// prefix, and by fencing token.
     claims: BTreeMap<(Vec<u8>, Index), Claim>,
+    /// The lease with which the last recovery from a lost majority keeps locks from being granted.
+    recovery: Option<LeaseId>,
 }
 
 /// A client's place in the queue of a lock, or a client cache's reservation of a key prefix.
@@ -186,11 +190,50 @@ impl Leases {
         }
     }
 
-    /// Empties all lock queues and drops the prefix reservations of all caches, as recovery from a
-    /// lost majority does.
-    pub(crate) fn end_claims(&mut self) {
-        self.claims.clear();
-        self.end_unused();
+    /// Changes the leases as the recovery from a lost majority does, at `position` and `time_ms`.
+    /// Those with claims and the explicit ones start again, holders stay for `wait_ms` at least,
+    /// and a new lease lasts for that time.
+    ///
+    /// An implicit lease starts again if it was ever renewed. The log does not always tell that, so
+    /// the leases that the new cluster has `shown` decide.
+    pub(crate) fn recover(
+        &mut self,
+        position: Index,
+        time_ms: u64,
+        wait_ms: u64,
+        shown: &[LeaseStatus],
+    ) {
+        let claims = self.claims();
+        for (id, lease) in self.known.iter_mut().filter(|(_, lease)| time_ms.max(1) <= lease.end_ms)
+        {
+            let mut own = claims.iter().filter(|claim| claim.lease.lease == *id);
+            let is_shown_full =
+                shown.iter().any(|shown| shown.lease == *id && shown.remaining_ms == lease.ttl_ms);
+            if lease.grant == Grant::Explicit || is_shown_full || own.clone().next().is_some() {
+                lease.end_ms = lease.end_ms.max(time_ms + lease.ttl_ms);
+            }
+            if own.any(|claim| claim.held && !claim.cache) {
+                lease.end_ms = lease.end_ms.max(time_ms + wait_ms);
+            }
+        }
+        let lease = LeaseId::granted_at(position);
+        self.grant(lease, wait_ms, time_ms, Grant::Explicit);
+        self.recovery = Some(lease);
+    }
+
+    /// Checks that the claim which was just made at `index` does not hold its lock, if a holder from
+    /// before a recovery may still work.
+    pub(crate) fn check_new_claim(&self, op: LockOp<'_>, index: Index, time_ms: u64) {
+        let Some(recovery) = self.recovery.filter(|lease| self.is_alive(*lease, time_ms)) else {
+            return;
+        };
+        if let LockOp::Claim { name, lease, .. } = op {
+            must!(
+                lease.existing() == Some(recovery) || self.holds(name, index) != Some(true),
+                "a recovered cluster must not grant a lock while an unknown holder may work",
+                "the claim at {index} holds its lock at {time_ms} ms"
+            );
+        }
     }
 
     /// Removes the client cache's reservation of a prefix that `token` identifies.

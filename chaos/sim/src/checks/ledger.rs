@@ -263,6 +263,7 @@ impl Ledger {
             let mut changed = leases.clone();
             changed.change_lock(*change, index, time_ms);
             if changed != *leases && shows(state, &changed) {
+                changed.check_new_claim(*change, index, time_ms);
                 takes_effect(self);
                 *leases = changed;
             }
@@ -351,8 +352,8 @@ impl Ledger {
     }
 
     /// Skips ahead to `position`, as a recovered cluster does: all keys get it as their version,
-    /// and all locks and cache reservations are released.
-    pub(crate) fn renumber(&mut self, position: Index) {
+    /// and no lock is granted for `wait_ms`. `shown` are the leases that the new cluster has.
+    pub(crate) fn renumber(&mut self, position: Index, wait_ms: u64, shown: &[wire::LeaseStatus]) {
         let term = raft::Term(0);
         let time_ms = self.time_ms;
         let skipped =
@@ -368,7 +369,7 @@ impl Ledger {
             }
         }
         let mut leases = self.leases().cloned().unwrap_or_default();
-        leases.end_claims();
+        leases.recover(position, time_ms, wait_ms, shown);
         self.leases.push((position, leases));
         self.deleted_version = position.0;
         self.renumbered_at.push(position);

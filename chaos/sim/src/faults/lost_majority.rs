@@ -7,8 +7,8 @@
 //! must refuse them.
 //!
 //! All calls are judged before. After that, only what the survivor has counts: it is renumbered,
-//! and its locks and sessions end. What the old cluster had acknowledged after the survivor's last
-//! entry may be missing, and nothing else.
+//! its sessions end, and its locks stay held. What the old cluster had acknowledged after the
+//! survivor's last entry may be missing, and nothing else.
 
 use clerk::ClerkError;
 use data::{FakeDisk, Identity, InitialMember, Recovered};
@@ -38,6 +38,10 @@ const OVERLAP_US: u64 = 500_000;
 /// The number of log positions that a cluster recovered from a lost majority skips after the last
 /// one of the old cluster.
 const POSITION_GAP: u64 = 100;
+
+/// How long a recovered cluster grants no lock. It is shorter than in production, so that most runs
+/// see the end of the wait.
+const LOCK_WAIT_MS: u64 = 1_500;
 
 /// Loses the first machines of `order`, a majority. After `down_us` the operator makes a new
 /// cluster.
@@ -126,7 +130,9 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
     });
     let mut survivor = survivor.expect("it was read before");
     let kept = survivor.state.last_applied().index;
-    survivor.state.renumber(Index(kept.max(former_ledger.last_index()).0 + POSITION_GAP));
+    let position = Index(kept.max(former_ledger.last_index()).0 + POSITION_GAP);
+    survivor.begin_at(position, LOCK_WAIT_MS);
+    let leases = survivor.state.leases();
     // A run may recover several times, and each new cluster needs its own id.
     let mut rng = stream(
         world.plan.seed,
@@ -149,7 +155,7 @@ fn begin_new_cluster(world: &mut World, best: usize, come_back: bool) {
         .expect("a disk with free space takes the new cluster");
     ledger.ends_at(kept, &new, &level, program);
     let common = ledger.common_with(&former_ledger);
-    ledger.renumber(last.index);
+    ledger.renumber(last.index, LOCK_WAIT_MS, &leases);
     record!(
         world,
         "n{} founds a new cluster with its entries up to {kept}, which match the old cluster's up \
