@@ -185,8 +185,8 @@ impl Collector {
     }
 }
 
-/// Returns whether the entry records a jump of the nodes' clocks. By its times alone, a jump forward
-/// looks like an outage.
+/// Returns whether the entry records a jump of the nodes' clocks. By its times alone, a jump
+/// forward looks like an outage.
 fn is_jump(entry: &object::Entry<'_>) -> bool {
     let payload = &entry.encoded[raft::ENTRY_HEADER_LEN..];
     entry.header.kind == EntryKind::Command

@@ -66,7 +66,7 @@ pub(crate) struct History {
     recent: Queue,
     older: Branch,
     index: KeyIndex,
-    /// The jumps of the wall clock. All nodes agree on them, even if the changes are not replicated.
+    /// The jumps of the wall clock. They are replicated even if the changes are not.
     pub(crate) clocks: ClockRecord,
     /// The wall time of the entry that is being applied.
     entry_wall_ms: u64,

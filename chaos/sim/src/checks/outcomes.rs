@@ -73,7 +73,8 @@ pub(crate) fn note_outcome(world: &mut World, call_index: usize) {
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })
             if matches!(
                 call.request.query(),
-                Some(Query::Range { stale: true, read, .. }) if matches!(read.at, wire::At::AgeMs(_))
+                Some(Query::Range { stale: true, read, .. })
+                    if matches!(read.at, wire::At::AgeMs(_))
             ) => {}
         // After an outage, the first label of a shortened history looks like that of a wrong clock.
         Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime })

@@ -178,7 +178,8 @@ fn keep_possible(
         let has_changed = step.seen != item.map(|item| item.version)
             || matches!(obstacle, Obstacle::Changed(failed) if failed.key == step.key);
         match obstacle {
-            _ if step.is_done(item, &mut leases)? => outcome.reverted += 1, // perhaps by an earlier run
+            // An earlier run may have done it.
+            _ if step.is_done(item, &mut leases)? => outcome.reverted += 1,
             _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.skipped.conflicts),
             Obstacle::LeaseNotFound(failed) if has_lease_of(step, failed) => {
                 skip(Obstacle::LeaseNotFound(step), &mut outcome.skipped.expired);
