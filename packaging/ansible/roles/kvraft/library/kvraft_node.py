@@ -1,5 +1,5 @@
 #!/usr/bin/python
-"""The steps of the role that run on a host. They work with nodes of 0.3.0 and later."""
+"""The steps of the role that run on a host. They work with nodes of the previous release, too."""
 
 DOCUMENTATION = """
 module: kvraft_node
