@@ -5,9 +5,10 @@
 //! until a leader has caught it up, the node learns where the logs of its peers end, and votes and
 //! stands only for a log that is as up to date as theirs.
 //!
-//! For a bounded time it needs the reports of all voters, and honours each of them. After that it
-//! honours those of the peers that it still hears and that could lead. That time passes only while
-//! a majority is up, because nothing is gained by giving up earlier.
+//! For a bounded time it needs the reports of all voters, and honours each of them. For as long
+//! again it honours those of the peers that it still hears and that could lead. A peer that is not
+//! elected by then cannot be, for example because it keeps crashing. Time passes only while a
+//! majority is up, because nothing is gained by giving up earlier.
 
 use alloc::collections::BTreeMap;
 
@@ -32,8 +33,9 @@ pub struct LogReport {
 pub(crate) struct Cut {
     /// An entry that ranks at least as high as any that may be lost.
     bound: EntryId,
-    wait_ticks_left: u32,
-    silent_ticks_max: u32,
+    /// How long absent voters are waited for.
+    wait_ticks: u32,
+    waited_ticks: u32,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -45,7 +47,7 @@ struct Peer {
 
 impl Cut {
     fn hears(&self, peer: &Peer) -> bool {
-        peer.silent_ticks <= self.silent_ticks_max
+        peer.silent_ticks <= self.wait_ticks / SILENCE_PARTS
     }
 
     fn report_of(&self, node: NodeId) -> Option<LogReport> {
@@ -61,8 +63,8 @@ impl Raft {
     pub fn set_cut(&mut self, term: Term, wait_ticks: u32) {
         self.cut = Some(Cut {
             bound: EntryId::end_of(term),
-            wait_ticks_left: wait_ticks,
-            silent_ticks_max: wait_ticks / SILENCE_PARTS,
+            wait_ticks,
+            waited_ticks: 0,
             peers: BTreeMap::new(),
         });
         self.check_cut();
@@ -77,7 +79,7 @@ impl Raft {
     /// cut does not keep it from electing its own log.
     pub fn cut_wait_ticks(&self) -> Option<u32> {
         let cut = self.cut.as_ref().filter(|_| !self.cut_allows(self.log.last()))?;
-        Some(cut.wait_ticks_left).filter(|ticks| 0 < *ticks)
+        cut.wait_ticks.checked_sub(cut.waited_ticks).filter(|ticks| 0 < *ticks)
     }
 
     /// Returns whether this node has elected a log since the last call without knowing that it has
@@ -121,7 +123,7 @@ impl Raft {
             voter == self.config.id || cut.peers.get(&voter).is_some_and(|peer| cut.hears(peer))
         };
         if self.membership.is_quorum(is_up) {
-            cut.wait_ticks_left = cut.wait_ticks_left.saturating_sub(ticks);
+            cut.waited_ticks = cut.waited_ticks.saturating_add(ticks);
         }
     }
 
@@ -130,8 +132,11 @@ impl Raft {
         let Some(cut) = self.cut.as_ref().filter(|cut| last.rank() < cut.bound.rank()) else {
             return true;
         };
-        if 0 < cut.wait_ticks_left {
+        if cut.waited_ticks < cut.wait_ticks {
             return self.has_all_reports_up_to(cut, last);
+        }
+        if cut.wait_ticks <= cut.waited_ticks / 2 {
+            return true;
         }
         let reports =
             cut.peers.values().filter(|peer| cut.hears(peer)).flat_map(|peer| peer.report);

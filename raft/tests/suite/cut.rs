@@ -90,6 +90,16 @@ fn after_its_wait_a_node_with_a_cut_does_not_hold_out_for_a_peer_that_cannot_lea
 }
 
 #[test]
+fn a_peer_that_is_heard_but_never_elected_holds_a_node_with_a_cut_back_for_two_waits() {
+    let mut cluster = cut_node();
+    let reports = [(2, intact(2)), (3, intact(4))];
+    wait(&mut cluster, 2 * WAIT_TICKS - 1, &reports);
+    assert!(!votes_for(&mut cluster, 2));
+    wait(&mut cluster, 1, &reports);
+    assert!(votes_for(&mut cluster, 2) && has_taken_a_risk(&mut cluster));
+}
+
+#[test]
 fn the_wait_of_a_node_with_a_cut_begins_only_when_a_majority_is_up() {
     let mut cluster = cut_node();
     wait(&mut cluster, 2 * WAIT_TICKS, &[]);

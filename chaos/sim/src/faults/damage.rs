@@ -113,8 +113,8 @@ pub(crate) fn cut_wait_us(world: &World) -> u64 {
     let may_wait = |node: &usize| {
         world.hosts[*node].process.as_ref().is_none_or(|running| running.raft().has_cut())
     };
-    // The clock of a node may run slow.
-    if world.core.iter().any(may_wait) { 2 * CUT_WAIT_US } else { 0 }
+    // It may wait twice, and its clock may run slow.
+    if world.core.iter().any(may_wait) { 3 * CUT_WAIT_US } else { 0 }
 }
 
 /// Returns whether a power cut garbles a sector that this node is writing.
