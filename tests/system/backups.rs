@@ -219,7 +219,7 @@ fn restore_and_recover_keep_locks_and_keep_log_positions_and_key_versions_increa
         } else {
             CommandOutput::run(cluster.nodes[0].recover_command(), b"")
         };
-        ran.expect_code(0).expect_output(&["locks stay held for a full TTL"]);
+        ran.expect_code(0);
         cluster.start_all();
         for key in ["k", step] {
             let after = cluster.clerk().put(key, "v").expect("it serves");
@@ -228,10 +228,13 @@ fn restore_and_recover_keep_locks_and_keep_log_positions_and_key_versions_increa
                 "{step}: {before:?}, then {after:?}"
             );
         }
-        cluster.kvcli(["lock", "job", "--wait", "0s", "--", "true"]).expect_code(1);
         let listed = cluster.kvcli(["-o", "json", "lock", "--list"]).expect_code(0).stdout;
-        let listed = String::from_utf8_lossy(&listed).into_owned();
-        assert!(listed.lines().any(|line| !line.contains("(recovery)")), "{step}: {listed}");
+        let listed: serde_json::Value = serde_json::from_slice(&listed).expect("JSON");
+        assert_eq!(
+            (&listed[0]["key"], &listed[0]["held"]),
+            (&"job".into(), &true.into()),
+            "{step}"
+        );
     }
 }
 

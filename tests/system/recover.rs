@@ -231,8 +231,9 @@ fn a_recovered_node_serves_keys_at_once_but_grants_no_held_lock_even_after_a_res
     assert!(claim(&cluster, "a third"));
     assert!(!claim(&cluster, "known"));
     let listed = cluster.kvcli(["-o", "json", "lock", "--list", "unknown"]).expect_code(0).stdout;
-    let listed: serde_json::Value = serde_json::from_slice(&listed).expect("one claim");
-    assert_eq!(listed["held"], true);
+    let listed: serde_json::Value = serde_json::from_slice(&listed).expect("JSON");
+    assert_eq!(listed[0]["held"], true, "{listed}");
+    assert!(listed[1].is_null(), "{listed}");
 }
 
 #[test]
