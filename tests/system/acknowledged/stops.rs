@@ -5,9 +5,10 @@
 use std::io::{Read, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
-use raft::Index;
+use raft::{EntryId, Index, Term};
 use tests::cluster::CALM_TICKS;
 use tests::raw::Raw;
 use tests::strace::Strace;
@@ -32,6 +33,7 @@ fn start(size: usize) -> Cluster {
 fn send(cluster: &Cluster, number: usize, requests: &str) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.http_addr(number)).expect("it listens");
     stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    stream.set_nodelay(true).expect("a TCP socket");
     stream.write_all(requests.as_bytes()).expect("an open connection");
     stream
 }
@@ -59,7 +61,8 @@ fn count(cluster: &Cluster) -> usize {
     String::from_utf8_lossy(&value).trim().parse().expect("a number")
 }
 
-fn incr(raw: &mut Raw, session: u64, applied: Index) {
+/// Returns the frame of an increment, as the first write of this session.
+fn incr(session: u64, applied: Index) -> Vec<u8> {
     let write_id = WriteId {
         session: SessionId(session.into()),
         birth_index: applied,
@@ -68,7 +71,9 @@ fn incr(raw: &mut Raw, session: u64, applied: Index) {
     };
     let mut command = Vec::new();
     wire::encode_write(&write_id, &Op::incr(b"count", 1), &mut command);
-    raw.request(session, &Request::Write { command: &command });
+    let mut frame = Vec::new();
+    wire::encode_request(session, &Request::Write { command: &command }, &mut frame);
+    frame
 }
 
 #[test]
@@ -105,9 +110,7 @@ fn a_stopping_node_runs_and_answers_the_writes_in_a_tls_connection() {
     stream.write_all(INCR.as_bytes()).expect("an open connection");
     stream.read_exact(&mut [0; "HTTP/1.1 200 ".len()]).expect("a response");
     secure.cluster.pause(0);
-    for _ in 0..PIPELINED {
-        stream.write_all(INCR.as_bytes()).expect("an open connection");
-    }
+    stream.write_all(INCR.repeat(PIPELINED).as_bytes()).expect("an open connection");
     stop_paused(&mut secure.cluster, 0);
     let text = responses(stream);
     assert_eq!(text.matches("HTTP/1.1 200 ").count(), PIPELINED, "{text}");
@@ -122,9 +125,9 @@ fn a_stopping_follower_or_sole_node_runs_and_answers_a_long_pipeline_of_native_w
         let number = if size == 1 { 0 } else { cluster.follower() };
         let (mut raw, welcome) = Raw::client(&cluster.nodes[number].client_addr);
         cluster.pause(number);
-        for session in 1..=COUNT {
-            incr(&mut raw, session, welcome.applied_index);
-        }
+        raw.send(&Vec::from_iter(
+            (1..=COUNT).flat_map(|session| incr(session, welcome.applied_index)),
+        ));
         stop_paused(&mut cluster, number);
         for _ in 0..COUNT {
             let (_, reply) = raw.reply();
@@ -147,7 +150,7 @@ fn a_stopping_follower_waits_for_a_slow_leader_despite_a_second_signal() {
     wait_until("the node has got the second signal", WAIT_MAX, || {
         cluster.log(follower).contains("already stopping")
     });
-    incr(&mut late, 1, welcome.applied_index);
+    late.send(&incr(1, welcome.applied_index));
     assert!(matches!(late.reply().1, Reply::NotLeader { leader: Some(_), .. }));
     assert!(late.frame_or_end(WAIT_MAX).is_none());
     cluster.resume(leader);
@@ -202,7 +205,7 @@ fn a_stopping_node_tells_an_http_client_that_waits_for_a_lock_to_ask_again() {
     assert!(text.starts_with("HTTP/1.1 200 ") && text.contains("is stopping"), "{text}");
 }
 
-/// `strace` sends SIGTERM when the node logs the damage, which is its only line after the start.
+/// `strace` sends SIGTERM when the node begins to write the snapshot that repairs the damage.
 #[test]
 fn a_node_that_stops_during_a_repair_finishes_it_and_asks_the_service_manager_for_time() {
     let name =
@@ -231,14 +234,24 @@ fn a_node_that_stops_during_a_repair_finishes_it_and_asks_the_service_manager_fo
     for number in 0..3 {
         clerk.put(format!("large/{number}"), vec![b'v'; 1 << 20]).expect("it serves");
     }
-    drop(clerk);
-    let log_file = cluster.nodes[0].log_file.display().to_string();
-    let args = ["-P", &log_file, "-e", "inject=write:signal=SIGTERM:when=1"];
+    let position = clerk.put("last", "v").expect("it serves").position;
+    let mut args = vec!["-e", "inject=sync_file_range:signal=SIGTERM:when=1"];
+    // The node may log a few entries of its own before it takes the snapshot.
+    let snapshots = Vec::from_iter((position.0..position.0 + 20).map(|index| {
+        let name = data::snapshot_path(EntryId { index: Index(index), term: Term(1) });
+        format!("{}/{name}.tmp", cluster.nodes[0].data_dir.display())
+    }));
+    args.extend(snapshots.iter().flat_map(|path| ["-P", path]));
     let _strace = Strace::attach(cluster.pid(0), &cluster.path().join("trace"), &args);
-    let segment = cluster.nodes[0].data_dir.join("log/0000000000000001.seg");
-    let bytes = std::fs::read(&segment).expect("the first segment");
-    let file = std::fs::OpenOptions::new().write(true).open(&segment).expect("the first segment");
-    let at = bytes.windows(16).position(|window| window == [b'd'; 16]).expect("the value");
+    let segments = std::fs::read_dir(cluster.nodes[0].data_dir.join("log")).expect("the log");
+    let find_value = |segment: PathBuf| {
+        let bytes = std::fs::read(&segment).ok()?;
+        Some((segment, bytes.windows(16).position(|window| window == [b'd'; 16])?))
+    };
+    let mut paths = Vec::from_iter(segments.flatten().map(|entry| entry.path()));
+    paths.sort();
+    let (segment, at) = paths.into_iter().find_map(find_value).expect("the value");
+    let file = std::fs::OpenOptions::new().write(true).open(segment).expect("a segment");
     file.write_all_at(&[0; 30_000], at as u64).and_then(|()| file.sync_all()).expect("a write");
     assert!(asked.join().expect("no panic"), "{}", cluster.log(0));
     assert!(cluster.wait_end(0).success());
