@@ -177,7 +177,7 @@ fn a_node_at_another_nodes_address_is_refused() {
 
 /// Overwrites `blocks` blocks of a log with zeros, from the first one that has `text`. Returns the
 /// path of that segment.
-fn destroy(log: &Path, text: &[u8], blocks: usize) -> String {
+pub(crate) fn destroy(log: &Path, text: &[u8], blocks: usize) -> String {
     for (path, mut bytes) in contents(log) {
         if let Some(place) = bytes.windows(text.len()).position(|window| window == text) {
             bytes[place - place % BLOCK_LEN..][..blocks * BLOCK_LEN].fill(0);

@@ -254,13 +254,10 @@ fn recover_refuses_a_running_node_and_a_missing_or_damaged_directory() {
             .expect_code(78)
             .expect_output(&["n9 was never initialised"]);
     }
-    let segment = dir.join("log/0000000000000001.seg");
-    let mut bytes = std::fs::read(&segment).expect("the first segment");
-    let at = bytes.windows(7).position(|window| window == b"value-2").expect("it is in the log");
-    bytes[at] ^= 1;
-    std::fs::write(&segment, &bytes).expect("damaged");
+    let segment = crate::data_directory::destroy(&dir.join("log"), b"value-2", 2);
+    let bytes = std::fs::read(&segment).expect("it exists");
     for args in [&action[..], &[]] {
-        recover(&[&dir], args).expect_code(65).expect_output(&["0000000000000001.seg", "offset"]);
+        recover(&[&dir], args).expect_code(65).expect_output(&[".seg", "offset"]);
         assert_eq!(std::fs::read(&segment).expect("it exists"), bytes, "nothing was changed");
     }
 }
