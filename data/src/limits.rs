@@ -3,8 +3,8 @@
 /// Longest body of a batch, in bytes, and so the longest save. kvnode gathers up to 16 MiB
 /// (`UNSAVED_BYTES_MAX`) and one more append while another save is running; the rest is reserve.
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
-/// Smallest segment, in bytes: each batch takes two blocks, and each new segment some syncs. The first
-/// segment has this length, so that `init` is fast.
+/// Smallest segment, in bytes: each batch takes two blocks, and each new segment some syncs. The
+/// first segment has this length, so that `init` is fast.
 pub const SEGMENT_LEN_MIN: u64 = 64 << 10;
 /// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment
 /// into memory.

@@ -1,7 +1,7 @@
 //! A contradiction: a leader has committed another entry where this node has a committed one.
 //!
-//! Raft rules that out (5.4), unless other members have lost or rolled back their data. The state of
-//! this node is then not that of its cluster, and its log may be the only copy of acknowledged
+//! Raft rules that out (5.4), unless other members have lost or rolled back their data. The state
+//! of this node is then not that of its cluster, and its log may be the only copy of acknowledged
 //! writes. So the node halts: it ignores all input, confirms no read, and changes nothing.
 
 use crate::raft::Raft;
@@ -20,8 +20,8 @@ impl Raft {
         self.contradicted_at
     }
 
-    /// Returns whether `entry`, which is in the leader's log, cannot be in one log with the committed
-    /// entries of this node. The caller must ignore the leader's message then.
+    /// Returns whether `entry`, which is in the leader's log, cannot be in one log with the
+    /// committed entries of this node. The caller must ignore the leader's message then.
     ///
     /// The node halts only if the leader has committed that far. Otherwise the leader may just be
     /// deposed, by a term that this node has seen and not saved before a crash.

@@ -123,8 +123,8 @@ encoded! {
         pub history_budget: Option<crate::HistoryBudget>,
         /// The node's wall clock, in milliseconds since 1970.
         pub wall_ms: u64,
-        /// Where the node's log ends, for a peer that has cut off the end of its own. It is left out
-        /// for a peer whose program supports less than level 7.
+        /// Where the node's log ends, for a peer that has cut off the end of its own. It is left
+        /// out for a peer whose program supports less than level 7.
         pub log: Option<LogReport> as Trailing<Option<LogReport>>,
     }
 

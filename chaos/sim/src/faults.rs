@@ -126,8 +126,9 @@ pub enum Fault {
     /// A disk damages a file, at a place that `pick` selects. With `down_us` its process is killed
     /// first. Skipped if the intact disks would be no majority.
     Damage { target: Target, rot: Rot, pick: u64, down_us: Option<u64> },
-    /// The power fails, and `blocks` blocks of one of the last batches in the log are damaged, which
-    /// `pick` selects. One block may hit any number of nodes. More are skipped like a `Damage`.
+    /// The power fails, and `blocks` blocks of one of the last batches in the log are damaged,
+    /// which `pick` selects. One block may hit any number of nodes. More are skipped like a
+    /// `Damage`.
     DamageTail { target: Target, rot: Rot, blocks: usize, pick: u64, down_us: u64 },
     /// A data directory is deleted and created again. Skipped if the unwiped disks would be no
     /// majority any more.

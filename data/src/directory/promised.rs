@@ -23,8 +23,9 @@
 //! |      - |    - | roster     | the rest                                                             |
 //!
 //! With flag 8 an [`Integrity`] follows the `len` bytes, where a reader that does not know the flag
-//! ignores it: a CRC-32C (4) that continues `crc`, and then the cut's index and term, `unverified_after`
-//! and `contradicted_at` (8 each). An index is stored plus one, and as 0 if there is none.
+//! ignores it: a CRC-32C (4) that continues `crc`, and then the cut's index and term,
+//! `unverified_after` and `contradicted_at` (8 each). An index is stored plus one, and as 0 if
+//! there is none.
 
 use std::io;
 

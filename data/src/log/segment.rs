@@ -11,9 +11,9 @@
 //! |     52 |    8 | recycled | 1 if the file held an earlier segment, or else 0          |
 //!
 //! The file of a segment is prepared in advance: see `spare`. The log *begins* a segment by writing
-//! its header and a batch without entries, which share a block and a trailer. It syncs that, and names the
-//! segment in `promised`. That batch says where the log ended before, so the loss of the previous
-//! segment's last batches is noticed.
+//! its header and a batch without entries, which share a block and a trailer. It syncs that, and
+//! names the segment in `promised`. That batch says where the log ended before, so the loss of the
+//! previous segment's last batches is noticed.
 //!
 //! The end mark is the salt. Each batch overwrites it, and has a new one after it unless the
 //! segment is full.

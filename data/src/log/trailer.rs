@@ -84,16 +84,16 @@ pub(crate) struct Rebuilt {
     pub(crate) blocks: Vec<u8>,
 }
 
-/// Rebuilds the batch at `offset` in `bytes`, the content of a segment, if exactly one of its blocks
-/// is bad. Otherwise it changes nothing, and returns `None`.
+/// Rebuilds the batch at `offset` in `bytes`, the content of a segment, if exactly one of its
+/// blocks is bad. Otherwise it changes nothing, and returns `None`.
 pub(crate) fn rebuild_batch(
     bytes: &mut [u8],
     offset: usize,
     segment: &SegmentHeader,
 ) -> Option<Rebuilt> {
     let start = block_start(offset);
-    // The header may be destroyed, so its length cannot lead to the trailer. A longer batch that was
-    // cut off at this offset may have left its trailer further on, so the nearest one counts.
+    // The header may be destroyed, so its length cannot lead to the trailer. A longer batch that
+    // was cut off at this offset may have left its trailer further on, so the nearest one counts.
     let trailer = (start + BLOCK_LEN..bytes.len()).step_by(BLOCK_LEN).find_map(|at| {
         Trailer::decode(&bytes[at..], at, segment).filter(|found| found.start == start)
     })?;

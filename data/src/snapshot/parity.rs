@@ -81,8 +81,9 @@ impl RebuiltBlock {
     }
 }
 
-/// Returns the block that mends the first damage in a snapshot, or `None` if the parity yields none.
-/// The caller must check the whole snapshot with it, because other blocks may be damaged, too.
+/// Returns the block that mends the first damage in a snapshot, or `None` if the parity yields
+/// none. The caller must check the whole snapshot with it, because other blocks may be damaged,
+/// too.
 pub(crate) fn rebuild(
     disk: &mut dyn Disk,
     cluster_id: ClusterId,

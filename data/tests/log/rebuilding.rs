@@ -42,7 +42,8 @@ fn copy_block(disk: &FakeDisk, path: &str, offset: usize, source: &[u8]) {
     disk.set_content(path, &bytes);
 }
 
-/// Returns the log of a sole voter whose last batch has this payload, and is not known to be synced.
+/// Returns the log of a sole voter whose last batch has this payload, and is not known to be
+/// synced.
 fn log_ending_with(payload_len: usize) -> Log {
     let mut log = Log::of_sole_voter();
     log.append(b"one");

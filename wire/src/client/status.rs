@@ -166,8 +166,8 @@ encoded! {
         /// A committed entry of the node, for which the cluster has committed another one. The node
         /// then serves nothing.
         pub contradicted_at: Option<Index>,
-        /// The entry after which the node has cut off its log, if it has helped to elect a leader in
-        /// the last day without knowing whether it had acknowledged later ones.
+        /// The entry after which the node has cut off its log, if it has helped to elect a leader
+        /// in the last day without knowing whether it had acknowledged later ones.
         pub unverified_after: Option<Index>,
         /// For how many more milliseconds the node waits for other voters before it votes, because
         /// it has cut off the end of its log.

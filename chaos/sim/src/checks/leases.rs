@@ -221,8 +221,8 @@ impl Leases {
         self.recovery = Some(lease);
     }
 
-    /// Checks that the claim which was just made at `index` does not hold its lock, if a holder from
-    /// before a recovery may still work.
+    /// Checks that the claim which was just made at `index` does not hold its lock, if a holder
+    /// from before a recovery may still work.
     pub(crate) fn check_new_claim(&self, op: LockOp<'_>, index: Index, time_ms: u64) {
         let Some(recovery) = self.recovery.filter(|lease| self.is_alive(*lease, time_ms)) else {
             return;

@@ -1,5 +1,6 @@
 //! Damages synced data, and finds out when a node has repaired it. It stays within the fault model
-//! (docs/operate/disks.md). One block of a log may be damaged on every node, but other damage spares:
+//! (docs/operate/disks.md). One block of a log may be damaged on every node, but other damage
+//! spares:
 //!
 //! - a majority of the disks;
 //! - one of the two copies of `identity` and of `promised`;

@@ -235,8 +235,8 @@ impl WatchedDisk {
     }
 
     /// Adjusts the durability model to what a process recovered from a damaged disk, where
-    /// snapshots may be gone and the log may be cut or have begun anew. Call it before `recovered`. The
-    /// checks of votes and leaders show whether the loss was safe.
+    /// snapshots may be gone and the log may be cut or have begun anew. Call it before `recovered`.
+    /// The checks of votes and leaders show whether the loss was safe.
     pub(crate) fn recovered_from_damage(&self, recovered: &Recovered, has_cut: bool) {
         let durability = &mut *self.durability.borrow_mut();
         durability.snapshots.retain(|snapshot| self.disk.files().contains(&snapshot.path));
