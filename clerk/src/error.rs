@@ -355,6 +355,12 @@ fn rejected(reason: RejectedReason) -> String {
         RejectedReason::TtlsDiffer => "rejected: the keys of one transaction have different TTLs: \
                                        grant a lease for each TTL first, and name it"
             .into(),
+        RejectedReason::KeyReused => {
+            "rejected: the idempotency key was used for another request".into()
+        }
+        RejectedReason::AlreadyRan => {
+            "rejected: the write with this idempotency key has run before".into()
+        }
         RejectedReason::Sequence => "rejected: the session has moved past this call".into(),
         #[cfg(not(feature = "internals"))]
         _ => rejected(RejectedReason::Other),

@@ -195,6 +195,9 @@ impl fmt::Display for Reason {
             Reason::Busy { reason: BusyReason::CatchingUp } => {
                 f.write_str("busy: large or frequent writes wait while a member catches up")
             }
+            Reason::Busy { reason: BusyReason::KeysFull } => {
+                f.write_str("busy: the user's memory for idempotency keys is full")
+            }
             Reason::Busy { reason: BusyReason::Log } => {
                 f.write_str("busy: its log waits to be compacted")
             }

@@ -46,6 +46,7 @@ pub use replay::Replay;
 pub use requests::audit::AuditRecord;
 pub use requests::request_id::ClientId;
 pub use requests::{audit, shares};
+pub use state::idempotency::KeyRefusal;
 pub use state::members::first_entry;
 pub use state::{Applied, Change, State, WriteResult};
 pub use status::ProcessStatus;

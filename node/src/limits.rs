@@ -137,6 +137,17 @@ pub const GRANTED_LOCK_BYTES: u64 = 64 << 10;
 /// evicted: an hour.
 pub const SESSION_IDLE_MS_MAX: u64 = 3_600_000;
 
+/// The least cluster time for which an idempotency key is remembered, in seconds. It decides the
+/// outcome of commands, so it must never change.
+pub const IDEMPOTENCY_KEY_KEPT_S: u64 = 3_600;
+
+/// The bytes of memory that are counted for an idempotency key, including spare capacity.
+pub const IDEMPOTENCY_KEY_BYTES: u64 = 20;
+
+/// Idempotency keys may take the memory that the members allow for the key history, divided by this
+/// number. Like the history, they need as much again while a snapshot is written or received.
+pub(crate) const IDEMPOTENCY_HISTORY_PARTS: u64 = 2;
+
 /// Limits that simulation and tests lower, to reach them often. They are not settings: the first
 /// two decide what commands do, so nodes with different values would get different states from the
 /// same log. Every real node uses the defaults.

@@ -322,6 +322,16 @@ impl Node {
             "Sessions of clients whose answers are kept",
             state.sessions.count(),
         );
+        metrics.gauge(
+            "idempotency_keys",
+            "Idempotency keys of the last hour",
+            state.idempotency_keys.count(),
+        );
+        metrics.gauge(
+            "idempotency_keys_limit",
+            "The limit of idempotency keys, of which one user gets half at most",
+            replica.idempotency_keys_max(state).into(),
+        );
         metrics.gauge("leases", "Leases", state.keyspace.leases.count());
         let locks = state.keyspace.locks.lock_claim_count();
         let caches = state.keyspace.locks.caches.count() as u64;

@@ -177,6 +177,7 @@ impl Node {
         self.replica.raise_level(&self.state);
         self.add_first_admin();
         self.replica.expire_leases(&self.state);
+        self.replica.expire_idempotency_keys(&self.state);
         // In the middle of an entry the size of the history is not final.
         if !self.state.is_partial() {
             self.replica.fit_history(&self.state);
@@ -526,11 +527,12 @@ impl Node {
         &self.state
     }
 
-    /// Estimates the memory of keys and history, including changes that an unfinished snapshot
-    /// keeps alive.
+    /// Estimates the memory of keys, idempotency keys and history, including changes that an
+    /// unfinished snapshot keeps alive.
     pub fn state_bytes(&self) -> u64 {
         let keyspace = &self.state.keyspace;
         keyspace.data_bytes()
+            + self.state.idempotency_keys.bytes()
             + keyspace.history.bytes().max(self.replica.snapshots.frozen_history_bytes())
     }
 

@@ -9,6 +9,7 @@ mod clock_notes; // logs the jumps of the wall clock
 pub(crate) mod digests; // comparing the states of replicas
 mod disk_space; // reactions to a full disk
 mod history_limit; // fits the history to the machines
+mod idempotency; // the limit and the expiry of idempotency keys
 mod integrity; // doubts about the log
 mod level; // the level of the cluster
 mod log_readers; // reads the log for archivers

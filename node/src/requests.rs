@@ -9,6 +9,7 @@ mod cached; // writes of keys that clients cache
 mod callers; // who each client is
 mod forwarding; // requests that a follower passes to the leader
 mod history; // watches, and reads of the past
+mod keyed; // writes with an idempotency key
 mod log; // pages of the log, for archivers
 mod members; // requests for the cluster itself
 mod operators; // pending membership changes and transfers
@@ -38,6 +39,7 @@ use raft::{ClusterId, Raft};
 use request_id::{AddressedReply, Caller, ClientId, RequestId, RequestKind};
 use shares::Resource;
 use wire::hello::{Origin, Refused, Welcome};
+use wire::limits::IDEMPOTENCY_KEY_LEN_MAX;
 use wire::{BusyReason, Command, Credentials, LeaseOp, Op, Query, Reply, Request};
 
 use crate::limits;
@@ -124,10 +126,7 @@ impl Node {
             _ if let Some(leader) =
                 self.requests.forwarding.target(self.raft(), &self.state, &id, &request) =>
             {
-                self.requests
-                    .forwarding
-                    .forward(leader, id.clone(), request, self.replica.clock.now_us)
-                    .map(|reply| (id, reply))
+                self.forward(leader, id.clone(), request).map(|reply| (id, reply))
             }
             _ => self.serve(id, request),
         };
@@ -326,9 +325,12 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
 fn is_renewal(command: &[u8]) -> bool {
     // Longer commands need not be decoded.
     const RENEWAL_LEN_MAX: usize = 64;
-    command.len() <= RENEWAL_LEN_MAX
+    const KEYED_RENEWAL_LEN_MAX: usize = 2 * RENEWAL_LEN_MAX + IDEMPOTENCY_KEY_LEN_MAX;
+    let len_max =
+        if wire::is_keyed_write(command) { KEYED_RENEWAL_LEN_MAX } else { RENEWAL_LEN_MAX };
+    command.len() <= len_max
         && matches!(
-            Command::decode(command),
-            Ok(Command::Write { op: Op::Lease(LeaseOp::Keep { .. }), .. })
+            Command::decode(command).map(Command::into_write),
+            Ok(Some((.., Op::Lease(LeaseOp::Keep { .. }))))
         )
 }

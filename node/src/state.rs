@@ -10,6 +10,7 @@
 mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
+pub(crate) mod idempotency; // the idempotency keys of the last hour
 pub(crate) mod keyspace; // keys, and what writes do to them
 pub(crate) mod leases; // leases, and which keys belong to them
 pub(crate) mod locks; // named locks and their queues
@@ -23,6 +24,7 @@ pub(crate) mod views; // a map as of one position, read in slices
 
 use data::SnapshotMeta;
 use history::change::Moment;
+use idempotency::{IdempotencyKeys, KeyRefusal, Verdict};
 use keyspace::Keyspace;
 use members::Members;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
@@ -30,7 +32,7 @@ use sessions::{Admission, Sessions};
 use users::Users;
 use wire::client::{WriteError, Written};
 use wire::command::{ClusterLevel, Command, Op, WriteId};
-use wire::{Author, DecodedOp, Holder, KeyRecord, LeaseStatus, LockClaim};
+use wire::{Author, DecodedOp, Holder, IdempotencyKey, KeyRecord, LeaseStatus, LockClaim};
 
 use crate::error::NodeError;
 use crate::limits::{Bounds, FREED_KEYS_PER_TICK};
@@ -42,6 +44,7 @@ use crate::work::{CHANGE_WORK, STEP_WORK};
 pub struct State {
     pub(crate) keyspace: Keyspace,
     pub(crate) sessions: Sessions,
+    pub(crate) idempotency_keys: IdempotencyKeys,
     pub members: Members,
     pub users: Users,
     pub(crate) level: ClusterLevel,
@@ -102,6 +105,8 @@ pub enum WriteResult {
     /// The write did not run, because its sequence number is too old or too far ahead, or its
     /// session belongs to another user.
     OutOfWindow,
+    /// The write did not run, because of its idempotency key.
+    Refused(KeyRefusal),
 }
 
 impl State {
@@ -114,6 +119,26 @@ impl State {
         self.sessions = Sessions::with_horizon(position.prev());
         self.position.last.index = position;
         self.keyspace.history = self.keyspace.history.restarted(position);
+    }
+
+    /// Raises a state that is about to be renumbered to level 7, unless it is pinned below. Its new
+    /// cluster would rise at its start anyway, but would have lost its keyed writes with its
+    /// sessions by then.
+    pub fn keep_keyed_writes(&mut self) {
+        if self.level.level < wire::LEVEL_0_5 {
+            let version = "0.5.0".to_owned();
+            let level = ClusterLevel { level: wire::LEVEL_0_5, version, pinned: self.level.pinned };
+            self.set_level(level, self.time_ms());
+        }
+    }
+
+    /// Applies a `SetLevel` entry that has the cluster time `time_ms`.
+    fn set_level(&mut self, level: ClusterLevel, time_ms: u64) {
+        let before = self.level.level;
+        self.level.apply(level);
+        if before < wire::LEVEL_0_5 && wire::LEVEL_0_5 <= self.level.level {
+            self.idempotency_keys.add_sessions(&self.sessions, time_ms);
+        }
     }
 
     /// Returns the log index and the cluster time (the clock by which leases expire) of the last
@@ -143,6 +168,7 @@ impl State {
     /// overwritten values that were kept for scans or snapshots which are now closed.
     pub(crate) fn free_some(&mut self) {
         self.keyspace.free_old_values(FREED_KEYS_PER_TICK);
+        self.idempotency_keys.free_some();
         self.retired.take_if(|retired| !retired.drop_some(FREED_KEYS_PER_TICK));
     }
 
@@ -175,6 +201,7 @@ impl State {
         if !self.is_partial() {
             self.keyspace.work.add(CHANGE_WORK + entry.len());
             self.keyspace.history.begin_entry(header.wall_ms);
+            self.idempotency_keys.expire(header.time_ms);
             self.begin_expiry(index, &header, payload(entry));
         }
         if matches!(self.keyspace.partial.get_or_insert(Partial::Begun), Partial::Begun)
@@ -199,7 +226,7 @@ impl State {
                     // The leader has checked this before it had applied the entries in front of
                     // this one.
                     if level.level <= self.level.level || self.members.support(level.level) {
-                        self.level.apply(level);
+                        self.set_level(level, header.time_ms);
                     }
                     Change::Level
                 }
@@ -228,13 +255,18 @@ impl State {
                     self.users.add_admin(token);
                     Change::Nothing
                 }
-                command @ (Command::Write { .. } | Command::WriteBy { .. }) => {
+                command @ (Command::Write { .. }
+                | Command::WriteBy { .. }
+                | Command::KeyedWrite { .. }) => {
+                    let key = command.idempotency_key();
                     let (author, write_id, op) = command.into_write().expect("it is a write");
-                    let Some(result) =
-                        self.run_write(index, header.time_ms, author, &write_id, &op.decoded())
-                    else {
-                        return Ok(None);
+                    let time_ms = header.time_ms;
+                    let op = &op.decoded();
+                    let result = match key {
+                        Some(key) => self.run_keyed(index, time_ms, author, &key, &write_id, op),
+                        None => self.run_write(index, time_ms, author, author.user, &write_id, op),
                     };
+                    let Some(result) = result else { return Ok(None) };
                     Change::Write(write_id, result)
                 }
             },
@@ -290,13 +322,36 @@ impl State {
             && !self.users.get(user).is_some_and(users::is_admin)
     }
 
-    /// Executes a write, unless its session shows that it must not run. Returns `None` if the
-    /// turn's allowance is spent; the next call then continues the write.
+    /// Like `run_write`, for a write with an idempotency key.
+    fn run_keyed(
+        &mut self,
+        index: Index,
+        time_ms: u64,
+        author: Author<'_>,
+        key: &IdempotencyKey<'_>,
+        write_id: &WriteId,
+        op: &DecodedOp<'_>,
+    ) -> Option<WriteResult> {
+        let permit = match self.idempotency_keys.check(&self.sessions, key, write_id) {
+            Verdict::Run(permit) => permit,
+            Verdict::Repeated(written) => return Some(WriteResult::Repeated(written)),
+            Verdict::Refused(refusal) => return Some(WriteResult::Refused(refusal)),
+        };
+        let result = self.run_write(index, time_ms, author, key.user, &permit.write_id, op)?;
+        if matches!(result, WriteResult::Executed(_)) {
+            self.idempotency_keys.add(key.user, permit, time_ms);
+        }
+        Some(result)
+    }
+
+    /// Executes a write, unless its session, which belongs to `owner`, shows that it must not run.
+    /// Returns `None` if the turn's allowance is spent; the next call then continues the write.
     fn run_write(
         &mut self,
         index: Index,
         time_ms: u64,
         author: Author<'_>,
+        owner: &str,
         write_id: &WriteId,
         op: &DecodedOp<'_>,
     ) -> Option<WriteResult> {
@@ -305,13 +360,13 @@ impl State {
         } else {
             None
         };
-        if begun.is_none() && self.is_cached(author.user, write_id, op) {
+        if begun.is_none() && self.is_cached(owner, write_id, op) {
             return Some(WriteResult::Cached);
         }
         let uses_foreign_lease = self.uses_foreign_lease(author.user, op);
         let at_index = |outcome| Written { outcome, position: index };
         let mut written = None;
-        let admission = self.sessions.admit(author.user, write_id, index, time_ms, || {
+        let admission = self.sessions.admit(owner, write_id, index, time_ms, || {
             let so_far = begun.unwrap_or_else(|| match op.op() {
                 _ if uses_foreign_lease => at_index(WriteError::LeaseNotFound.into()),
                 Op::User(op) => {
@@ -356,6 +411,7 @@ impl State {
         self.keyspace.data_bytes()
             - (wire::limits::KEY_BYTES - KEY_RECORD_BYTES) * self.keyspace.key_count()
             + self.sessions.snapshot_len_max()
+            + self.idempotency_keys.bytes()
             + self.history_bytes()
     }
 
@@ -383,7 +439,7 @@ impl State {
         (self.last_applied(), self.content_digest())
     }
 
-    /// Returns a digest of keys, leases, locks, sessions, users and the history.
+    /// Returns a digest of keys, leases, locks, sessions, idempotency keys, users and the history.
     pub(crate) fn content_digest(&self) -> u64 {
         self.digest_with(self.keyspace.history.digest())
     }
@@ -393,6 +449,7 @@ impl State {
             .digest()
             .wrapping_add(hash::mix(self.sessions.digest()))
             .wrapping_add(self.users.digest())
+            .wrapping_add(self.idempotency_keys.digest())
             .wrapping_add(history_digest)
     }
 

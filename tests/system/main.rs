@@ -28,6 +28,7 @@ mod http; // `--listen-http`, with curl
 mod invalid_bytes; // connections with invalid bytes
 mod ipv6; // all features with IPv6 addresses
 mod key_browser; // the keys on the status page, in a real browser
+mod keyed; // a write with an idempotency key runs once, also in a new cluster
 mod layouts; // the commands of the page on choosing a layout
 mod leases;
 mod limits; // writes above a limit are refused, and accepted again when there is space

@@ -441,11 +441,10 @@ fn a_lagging_follower_does_not_reject_a_new_access_token_as_invalid() {
 }
 
 /// Sends an HTTP request to `address` as the user whose access token is in the file `token`, and
-/// returns the raw response. `line` is the method and path. Every request has the same idempotency
-/// key.
+/// returns the raw response. `line` is the method and path, and also the idempotency key.
 fn http_as(address: &str, token: &Path, line: &str, body: &str) -> String {
     let token = std::fs::read_to_string(token).expect("the token");
-    let fields = format!("Authorization: Bearer {}\r\nIdempotency-Key: same", token.trim());
+    let fields = format!("Authorization: Bearer {}\r\nIdempotency-Key: {line}", token.trim());
     let mut socket = TcpStream::connect(address).expect("it listens");
     let request =
         format!("{line} HTTP/1.0\r\n{fields}\r\nContent-Length: {}\r\n\r\n{body}", body.len());

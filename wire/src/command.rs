@@ -4,6 +4,7 @@
 pub(crate) mod clock; // notes about the wall clock
 pub mod decoded_op; // an operation with its transaction, decoded once
 pub mod history; // compaction, and the size of the history
+pub(crate) mod idempotency; // writes with an idempotency key
 pub(crate) mod key; // the limits of keys, and ranges of them
 pub mod lease; // leases: keys that are deleted unless the lease is renewed
 pub(crate) mod level; // the level of a cluster
@@ -15,6 +16,7 @@ pub(crate) mod txn_builder; // builds a transaction of checks and writes
 pub mod user; // users and their roles
 pub mod write; // writes of one key, and conditions
 
+use idempotency::IdempotencyKey;
 pub use key::validate_key;
 use lease::{LeaseOp, NewLease};
 pub use level::{ClusterLevel, LEVEL_0_4, LEVEL_0_5, LEVEL_MAX, LEVEL_MIN};
@@ -103,6 +105,18 @@ encoded! {
             /// The history size that the members' memory and disks allow from now on.
             budget: history::HistoryBudget,
         } = 8,
+        /// A client's write with an idempotency key. The leader sets its author and its session.
+        /// Below level 7 it logs a `Write` or `WriteBy` instead.
+        KeyedWrite {
+            /// The key by which the cluster recognises a retry.
+            key: IdempotencyKey<'a>,
+            /// The client that has sent the write.
+            author: Author<'a>,
+            /// The only write of the session that `key` and `op` give.
+            write_id: WriteId,
+            /// The operation to execute.
+            op: Op<'a>,
+        } = 9,
         /// Records a jump of the wall clock, or the beginning or end of a dispute about it. Level 7.
         Clock(clock::ClockNote) = 12,
     }
@@ -214,15 +228,21 @@ impl<'a> Op<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// Returns the author, id and operation of a `Write` or `WriteBy`, or `None` for other
-    /// commands.
+    /// Returns the author, id and operation of a client's write, or `None` for other commands.
     #[inline(always)]
     pub fn into_write(self) -> Option<(Author<'a>, WriteId, Op<'a>)> {
         match self {
             Command::Write { write_id, op } => Some((Author::default(), write_id, op)),
-            Command::WriteBy { author, write_id, op } => Some((author, write_id, op)),
+            Command::WriteBy { author, write_id, op }
+            | Command::KeyedWrite { author, write_id, op, .. } => Some((author, write_id, op)),
             _ => None,
         }
+    }
+
+    /// Returns the key of a `KeyedWrite`, or `None` for other commands.
+    #[inline(always)]
+    pub fn idempotency_key(&self) -> Option<IdempotencyKey<'a>> {
+        if let Command::KeyedWrite { key, .. } = self { Some(*key) } else { None }
     }
 
     /// Appends the command to `out`, as the payload of a log entry.
@@ -567,8 +587,10 @@ mod tests {
             only_if: Some(Condition::Value(value)),
             write: Write::Put { lease: Some(NewLease::Ttl { ttl_ms: 100 }), value },
         };
-        Command::WriteBy { author: Author { user: &name, host: &name }, write_id: WRITE_ID, op }
-            .encode(&mut out);
+        let author = Author { user: &name, host: &name };
+        let text = &bytes[..crate::limits::IDEMPOTENCY_KEY_LEN_MAX];
+        let longest = IdempotencyKey { text, user: &name, ..IdempotencyKey::default() };
+        Command::KeyedWrite { key: longest, author, write_id: WRITE_ID, op }.encode(&mut out);
         assert!(out.len() <= COMMAND_LEN_MAX && COMMAND_LEN_MAX - out.len() < 32, "{}", out.len());
         out.clear();
         encode_write(

@@ -21,6 +21,8 @@ pub const SESSIONS_MAX: usize = 65_536;
 /// The maximum number of writes that one session has in flight. A sequence number this far above
 /// the lowest unanswered one is refused.
 pub const SESSION_WINDOW: u64 = 64;
+/// Longest idempotency key, in bytes. The shortest has 1.
+pub const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
 /// The maximum number of keys in one read. It also limits the number of checks, and that of writes,
 /// in a `TxnBuilder`.
 pub const KEYS_MAX: usize = 1024;
@@ -66,8 +68,9 @@ pub const ENDED_PER_ENTRY_MAX: usize = 128;
 /// The maximum number of leases in one reply.
 pub const LEASES_PER_PAGE_MAX: usize = 1024;
 /// Longest valid command, in bytes: a cas that expects the longest value and writes one, with its
-/// fixed fields.
-pub const COMMAND_LEN_MAX: usize = KEY_LEN_MAX + 2 * VALUE_LEN_MAX + 2 * NAME_LEN_MAX + 96;
+/// author, its idempotency key and its fixed fields.
+pub const COMMAND_LEN_MAX: usize =
+    KEY_LEN_MAX + 2 * VALUE_LEN_MAX + 3 * NAME_LEN_MAX + IDEMPOTENCY_KEY_LEN_MAX + 107;
 /// Longest record of a snapshot's content, in bytes: the longest key and value, with fixed fields.
 /// Sessions and members are shorter.
 pub const RECORD_LEN_MAX: usize = KEY_LEN_MAX + VALUE_LEN_MAX + 128;

@@ -20,18 +20,23 @@
 //! |   13 | a `SavedChange`                     | by branch and offset; then the recent ones |
 //! |   14 | a `SavedRetention`                       | one, unless the budget is 0 |
 //! |   15 | a `SavedBranch`                     | by prefix          |
+//! |   16 | a `SavedKeyUsage`                   | by minute and name; level 7 |
+//! |   17 | several `Fingerprint`s              | by the first 16 bits, then by age; level 7 |
 //! |   23 | the time left (8 bytes) and a `SavedChange` | as those of type 13; level 7 |
 //! |   24 | a `SavedClocks`                     | one at most, after type 11; level 7 |
 //!
-//! Users come first, then horizons, then sessions, then leases, then claims of locks, then keys,
-//! then the history. The head has the numbers of sessions and keys and the digest of the state, so
-//! a truncated or changed snapshot is recognised.
+//! Users come first, then horizons, then sessions, then idempotency keys, then leases, then claims
+//! of locks, then keys, then the history. The head has the numbers of sessions and keys and the
+//! digest of the state, so a truncated or changed snapshot is recognised.
 //!
 //! A later level may add fields at the end of the head, and types of records. An older program
 //! ignores such fields, and refuses the snapshot because of the level in its head, before it meets
 //! such a record.
 
+mod idempotency; // the idempotency keys of the last hour
+
 use byteorder::{ByteOrder, LE};
+pub use idempotency::{Fingerprint, SavedKeyUsage};
 use raft::{DiskId, Index, NodeId, Start};
 
 use crate::client::Written;
@@ -66,6 +71,8 @@ mod record_type {
     pub(super) const CHANGE: u8 = 13;
     pub(super) const RETENTION: u8 = 14;
     pub(super) const BRANCH: u8 = 15;
+    pub(super) const KEY_USAGE: u8 = 16;
+    pub(super) const FINGERPRINTS: u8 = 17;
     pub(super) const LEASED_CHANGE: u8 = 23;
     pub(super) const CLOCKS: u8 = 24;
 }
@@ -330,6 +337,10 @@ pub enum Record<'a> {
     Session(String, SavedSession),
     /// The log index up to which one user's client sessions may have been evicted.
     Horizon(SavedHorizon),
+    /// The number of keyed writes of one user in one minute.
+    KeyUsage(SavedKeyUsage<'a>),
+    /// Some of the idempotency keys that the cluster remembers.
+    Fingerprints(Vec<Fingerprint>),
     /// A lease, without its keys.
     Lease(SavedLease),
     /// A holder or waiter of a lock, or a cache's reservation of a key prefix.
@@ -518,6 +529,8 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             )
         }
         record_type::HORIZON => Record::Horizon(decode(body)?),
+        record_type::KEY_USAGE => Record::KeyUsage(decode(body)?),
+        record_type::FINGERPRINTS => Record::Fingerprints(Fingerprint::decode_all(body)?),
         record_type::KEY => Record::Key(None, decode(body)?),
         record_type::LEASE => Record::Lease(decode(body)?),
         record_type::CLAIM => Record::Claim(decode(body)?),
@@ -602,8 +615,9 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let mut header = Reader::new(bytes);
     let code = header.u8("record type")?;
     let len = u32::read(&mut header, "record length")? as usize;
-    if !matches!(code, record_type::HEAD..=record_type::BRANCH | record_type::LEASED_CHANGE..=record_type::CLOCKS)
-    {
+    let is_known = (record_type::HEAD..=record_type::FINGERPRINTS).contains(&code)
+        || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code);
+    if !is_known {
         return Err(unknown_type(code));
     }
     if len > RECORD_LEN_MAX {
@@ -948,6 +962,8 @@ mod tests {
                         Record::Head(head) => head.encode(&mut again),
                         Record::Session(user, session) => session.encode(&user, &mut again),
                         Record::Horizon(horizon) => horizon.encode(&mut again),
+                    Record::KeyUsage(usage) => usage.encode(&mut again),
+                    Record::Fingerprints(all) => Fingerprint::encode_all(&all, &mut again),
                         Record::History(history) => history.encode(&mut again),
                         Record::Kept(kept) => kept.encode(&mut again),
                         Record::Branch(branch) => branch.encode(&mut again),

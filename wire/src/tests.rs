@@ -135,7 +135,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
         RoleName,
         MemberStatus
     );
-    compare!(Command<'_>, WriteId, Op<'_>, Announce, Member);
+    compare!(Command<'_>, IdempotencyKey<'_>, WriteId, Op<'_>, Announce, Member);
     compare!(Condition<'_>, Write<'_>, client::WriteError);
     compare!(
         At,
@@ -219,6 +219,7 @@ fn the_limits_on_the_protocol_page_match_the_constants() {
         HELLO_BODY_LEN_MAX,
         WELCOME_BODY_LEN_MAX,
         FRAME_BODY_LEN_MAX,
+        IDEMPOTENCY_KEY_LEN_MAX,
         SESSION_WINDOW,
         SESSIONS_MAX
     );

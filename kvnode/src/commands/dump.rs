@@ -252,6 +252,13 @@ impl<W: Write> Printer<W> {
                     bytes(change.key)
                 ));
             }
+            snapshot::Record::KeyUsage(usage) => self.line(format!(
+                "    idempotency keys of {:?} until {}s: {} kept, {} skipped",
+                usage.user, usage.until_s, usage.kept, usage.skipped
+            )),
+            snapshot::Record::Fingerprints(fingerprints) => {
+                self.line(format!("    {} fingerprints", fingerprints.len()))
+            }
             snapshot::Record::Horizon(of) => {
                 self.line(format!("    horizon {} of {}", of.horizon, bytes(of.user.as_bytes())))
             }
@@ -389,6 +396,12 @@ fn command(command: &Command<'_>) -> String {
         )
         .trim_end()
         .to_owned(),
+        &Command::KeyedWrite { key, author, write_id, op } => format!(
+            "{} idempotency key {} of {:?}",
+            self::command(&Command::WriteBy { author, write_id, op }),
+            bytes(key.text),
+            key.user
+        ),
         Command::Announce(announce) => format!(
             "announce {} disk {} clients at {} peers at {} level {} start {}",
             announce.node,

@@ -220,6 +220,7 @@ pub(crate) fn found(
     dir: &Path,
     new: &Identity,
 ) -> Result<(), Failure> {
+    survivor.state.keep_keyed_writes();
     survivor.begin_at(position, LOCK_WAIT_MS);
     let mut progress = Progress::begin();
     let written = survivor.found_cluster(&mut open_disk(dir)?, new, |done, total| {

@@ -9,7 +9,7 @@
 //! | `seq`     | which write of the session                                                                                 |
 //! | `outcome` | it ran: `done`, `deleted`, `not_found`, `swapped`, `not_swapped`, `incremented`, `committed`, `else` |
 //! |           | it changed nothing: `value_too_long`, `not_a_number`, `overflow`, `check_failed`, `write_failed`, `lease_not_found`, `lease_exists` |
-//! |           | it did not: `repeated`, for it had run before; `cached`, for a client had claimed the key; `expired`, its session is gone; `out_of_window` of its session |
+//! |           | it did not: `repeated`, for it had run before; `cached`, for a client had claimed the key; `expired`, its session is gone; `out_of_window` of its session; `key_reused`, `already_ran` or `keys_full`, for its idempotency key |
 //! | `first`   | of `repeated`: the index at which it had run                                                               |
 //!
 //! Indexes only grow, also across restarts: a node that applies entries again after a restart skips
@@ -130,6 +130,7 @@ impl ApplyTrace {
             WriteResult::Cached => "cached",
             WriteResult::SessionExpired => "expired",
             WriteResult::OutOfWindow => "out_of_window",
+            WriteResult::Refused(refusal) => refusal.into(),
         };
         let first =
             if let WriteResult::Repeated(first) = result { Some(first.position.0) } else { None };

@@ -258,9 +258,8 @@ impl Server {
         Some(task.unwrap_or_else(Task::Respond))
     }
 
-    /// Assigns a write id to an HTTP write whose body has arrived, and returns the task that sends
-    /// `op` to the node. The id comes from the idempotency key, or else from a pooled session.
-    /// Fails with a 503 response if the node cannot identify the client's user yet.
+    /// Returns the task that sends `op` to the node, for an HTTP write whose body has arrived. The
+    /// write is identified by its idempotency key, or else by a pooled session.
     fn identify_write(
         &mut self,
         key: ConnectionKey,
@@ -269,20 +268,17 @@ impl Server {
     ) -> Result<Task, Response<'static>> {
         let client = client_id(key);
         let applied = self.node.state().last_applied().index;
-        let unidentified = || unavailable("this node is behind, and may not know all users yet");
         let mut pooled = None;
-        let write_id = match &write.idempotency {
-            Some(idempotency) => {
-                let user = self.node.user_name(client).ok_or_else(unidentified)?;
-                idempotency.write_id(user, op, applied)
-            }
-            None => {
-                let credentials = self.node.credentials(client).ok_or_else(unidentified)?;
-                pooled.insert(self.http_sessions.take(credentials)).write_id(applied)
-            }
-        };
         let mut command = Vec::new();
-        encode_write(&write_id, op, &mut command);
+        match &write.idempotency {
+            Some(idempotency) => idempotency.encode_write(op, applied, &mut command),
+            None => {
+                let unidentified = || unavailable("this node has not identified the client");
+                let credentials = self.node.credentials(client).ok_or_else(unidentified)?;
+                let session = pooled.insert(self.http_sessions.take(credentials));
+                encode_write(&session.write_id(applied), op, &mut command);
+            }
+        }
         let since = write.idempotency.as_ref().and_then(|idempotency| idempotency.since);
         let has_since = since.is_some();
         let request = HttpRequestKind::Write { command, subject: write.subject, has_since, pooled };

@@ -116,9 +116,6 @@ pub(crate) const HTTP_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 /// cluster's session table.
 pub(crate) const HTTP_IDLE_SESSIONS_MAX: usize = 4096;
 
-/// Longest `Idempotency-Key`, in bytes.
-pub(crate) const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
-
 /// The interval of keep-alive lines on an idle HTTP watch. They detect disconnected clients.
 pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 

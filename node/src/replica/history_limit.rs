@@ -67,13 +67,28 @@ impl Replica {
         } else if self.budget_on_disk(state, usable, 0) < any.free_space_bytes {
             usable += self.store.files_len();
         }
-        let memory = self.config.memory_bytes.unwrap_or(u64::MAX);
         let disk = self.config.disk_bytes.unwrap_or(u64::MAX);
         HistoryBudget {
-            memory_bytes: HistoryBudget::clamp(memory / HISTORY_MEMORY_PARTS),
+            memory_bytes: self.own_memory_budget(),
             disk_bytes: self.budget_on_disk(state, disk, before.disk_bytes),
             free_space_bytes: self.budget_on_disk(state, usable, before.free_space_bytes),
         }
+    }
+
+    fn own_memory_budget(&self) -> u32 {
+        HistoryBudget::clamp(self.config.memory_bytes.unwrap_or(u64::MAX) / HISTORY_MEMORY_PARTS)
+    }
+
+    /// Returns the size of key history that the memory of the smallest member allows. A member that
+    /// is down counts with the cluster's last logged size.
+    pub(super) fn common_memory_budget(&self, state: &State) -> u32 {
+        let logged = state.keyspace.history.members_budget();
+        let budget_of = |id: NodeId| match id == self.id() {
+            true => self.own_memory_budget(),
+            false => self.timing.history_budget(id).unwrap_or(logged).memory_bytes,
+        };
+        let all = state.members.iter().map(|member| budget_of(member.id));
+        all.min().unwrap_or(logged.memory_bytes)
     }
 
     /// Returns how many bytes of key history a disk with `usable` bytes allows: half of the
@@ -102,10 +117,7 @@ impl Replica {
             self.raft.membership().is_quorum(|id| *bytes <= budget_of(id).free_space_bytes)
         });
         HistoryBudget {
-            memory_bytes: all()
-                .map(|budget| budget.memory_bytes)
-                .min()
-                .unwrap_or(logged.memory_bytes),
+            memory_bytes: self.common_memory_budget(state),
             disk_bytes: all().map(|budget| budget.disk_bytes).min().unwrap_or(logged.disk_bytes),
             free_space_bytes: of_majority.max().unwrap_or(logged.free_space_bytes),
         }

@@ -18,6 +18,11 @@ impl Replica {
         is_allowed && state.members.support(next)
     }
 
+    /// Returns whether this leader has proposed the next level, or is about to.
+    pub(crate) fn is_raising_level(&self, state: &State) -> bool {
+        self.is_pending(self.level_raised, state) || self.may_raise_level(state)
+    }
+
     /// As leader, appends an entry that raises the cluster level (the version of operations and
     /// formats) by one, if that is allowed and no such entry is pending.
     pub(crate) fn raise_level(&mut self, state: &State) {

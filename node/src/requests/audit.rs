@@ -228,6 +228,7 @@ impl Audit {
                 Change::Write(_, WriteResult::Cached) => continue, // it goes into the log once more
                 Change::Write(_, WriteResult::SessionExpired) => "expired",
                 Change::Write(_, WriteResult::OutOfWindow) => "out_of_window",
+                Change::Write(_, WriteResult::Refused(refusal)) => refusal.into(),
                 _ => "done",
             };
             self.records.push(AuditRecord { outcome, ..record });

@@ -96,15 +96,6 @@ impl Node {
         Some(&self.requests.callers.by_client.get(&client)?.credentials)
     }
 
-    /// Returns the user name that a client's credentials prove, or `""` for an anonymous client.
-    /// Returns `None` if the client has not identified itself, or if its token is unknown here
-    /// while this node is behind, so that other nodes may know it.
-    pub fn user_name(&self, client: ClientId) -> Option<&str> {
-        let caller = self.requests.callers.by_client.get(&client)?;
-        let is_anonymous = caller.credentials.token.is_none() || !self.is_behind();
-        caller.name.as_deref().or(is_anonymous.then_some(""))
-    }
-
     /// Returns whether this node does not know an access token, but may only be too far behind to
     /// know it. After a linearizable read it would know.
     pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {

@@ -154,7 +154,8 @@ impl Forwarding {
         };
         let txn = match request {
             Request::Write { command }
-                if let Ok(Command::Write { op: Op::Txn { .. }, .. }) = Command::decode(command) =>
+                if let Ok(Some((.., Op::Txn { .. }))) =
+                    Command::decode(command).map(Command::into_write) =>
             {
                 Some(command.to_vec())
             }

@@ -123,7 +123,9 @@ impl Requests {
             _ => None,
         };
         self.writes.applied(applied.entry.index, written, |request, reply| match reply {
-            Reply::Busy { .. } => self.cached.refused(request, as_requested(entry)),
+            Reply::Busy { reason: BusyReason::Unwanted } => {
+                self.cached.refused(request, as_requested(entry))
+            }
             Reply::Written(
                 written @ Written { outcome: WriteOutcome::Decided { has_reads: true, .. }, .. },
             ) => {
@@ -225,6 +227,7 @@ fn reply_to(result: WriteResult) -> Reply {
         WriteResult::Cached => Reply::Busy { reason: BusyReason::Unwanted },
         WriteResult::SessionExpired => Reply::SessionExpired,
         WriteResult::OutOfWindow => Reply::Rejected { reason: RejectedReason::Sequence },
+        WriteResult::Refused(refusal) => super::keyed::reply_to(refusal),
     }
 }
 
@@ -247,6 +250,9 @@ pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
 
 /// Encodes the write in an entry as its client has sent it, without the author.
 fn as_requested(entry: &[u8]) -> Vec<u8> {
+    if wire::is_keyed_write(payload(entry)) {
+        return payload(entry).to_vec(); // a leader replaces all that it has added
+    }
     let (_, write_id, op) = Command::decode(payload(entry))
         .ok()
         .and_then(Command::into_write)

@@ -85,12 +85,7 @@ impl Node {
             let write = Request::Write { command: &command };
             let answer =
                 match self.requests.forwarding.target(self.raft(), &self.state, &request, &write) {
-                    Some(leader) => self.requests.forwarding.forward(
-                        leader,
-                        request.clone(),
-                        write,
-                        self.replica.clock.now_us,
-                    ),
+                    Some(leader) => self.forward(leader, request.clone(), write),
                     None => self.write(request.clone(), &command, since),
                 };
             self.requests.replies.extend(answer.map(|reply| (request, reply)));

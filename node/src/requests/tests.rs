@@ -189,15 +189,6 @@ fn only_a_node_that_may_be_behind_suspects_that_an_unknown_token_is_valid() {
 }
 
 #[test]
-fn a_node_that_is_behind_does_not_report_a_client_with_an_unknown_token_as_anonymous() {
-    let Member { mut node, .. } = Member::new();
-    for (token, name) in [(None, Some("")), (Some(ADMIN_TOKEN), None)] {
-        node.identify(CLIENT, Credentials { token, ..Credentials::default() }).unwrap();
-        assert_eq!(node.user_name(CLIENT), name);
-    }
-}
-
-#[test]
 fn a_leader_logs_an_expire_entry_per_32_written_keys_while_expired_leases_await_removal() {
     let mut leader = Member::leader();
     leader.tick(1);

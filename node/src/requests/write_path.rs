@@ -13,6 +13,7 @@ use wire::{
 
 use super::access::Action;
 use super::cached::Since;
+use super::keyed::Keyed;
 use super::queued::QueuedWrite;
 use super::reads::{WaitingRead, Wanted};
 use super::request_id::{Caller, RequestId};
@@ -29,7 +30,8 @@ pub(super) struct NewWrite<'a> {
     pub(super) request: RequestId,
     /// The encoded form of `write_id` and `op`.
     pub(super) command: &'a [u8],
-    write_id: WriteId,
+    pub(super) write_id: WriteId,
+    keyed: Option<Keyed<'a>>,
     pub(super) op: DecodedOp<'a>,
     /// The moment at which the write began to wait for clients to stop caching its keys, if it had
     /// to.
@@ -56,7 +58,7 @@ impl Stop {
         Break(Stop::Declined(Reply::Busy { reason }))
     }
 
-    fn rejected<T>(reason: RejectedReason) -> ControlFlow<Stop, T> {
+    pub(super) fn rejected<T>(reason: RejectedReason) -> ControlFlow<Stop, T> {
         Break(Stop::Declined(Reply::Rejected { reason }))
     }
 }
@@ -69,10 +71,18 @@ impl Node {
         command: &[u8],
         since: Option<Since>,
     ) -> Option<Reply> {
-        let Ok(Command::Write { write_id, op }) = Command::decode(command) else {
-            return Some(Reply::Rejected { reason: RejectedReason::Version });
+        let user;
+        let (write_id, op, keyed, work) = match Command::decode(command) {
+            Ok(Command::Write { write_id, op }) => (write_id, op, None, 0),
+            Ok(Command::KeyedWrite { key, write_id, op, .. }) => {
+                user = self.key_user(&request.caller);
+                let (keyed, write_id) = self.complete_key(key, user.as_deref(), write_id, &op);
+                (write_id, op, Some(keyed), command.len()) // it has been hashed
+            }
+            _ => return Some(Reply::Rejected { reason: RejectedReason::Version }),
         };
-        let mut write = NewWrite { request, command, write_id, op: op.decoded(), since, work: 0 };
+        let op = op.decoded();
+        let mut write = NewWrite { request, command, write_id, keyed, op, since, work };
         let outcome = self.try_write(&mut write);
         self.requests.shares.charge(write.request.account(), write.work);
         self.audit_write(&write, &outcome);
@@ -88,8 +98,12 @@ impl Node {
     fn try_write(&mut self, write: &mut NewWrite<'_>) -> ControlFlow<Stop, (EntryId, Cost)> {
         self.admit(&write.op)?;
         self.check_roles(write)?;
-        self.check_session(write)?;
-        self.check_as_leader(write)?;
+        if let Some(keyed) = &write.keyed {
+            self.check_key(write, keyed)?;
+        } else {
+            self.check_session(write)?;
+            self.check_as_leader(write)?;
+        }
         self.wait_for_attempt_or_transfer(write)?;
         let cost = self.check_limits(write)?;
         self.pass_caches(write)?;
@@ -137,7 +151,7 @@ impl Node {
         Break(Stop::Repeated(written))
     }
 
-    fn check_as_leader(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
+    pub(super) fn check_as_leader(&self, write: &NewWrite<'_>) -> ControlFlow<Stop> {
         let refusal = if self.is_forming() {
             Some(self.cannot_serve())
         } else if !self.replica.raft.is_leader() {
@@ -205,7 +219,7 @@ impl Node {
     }
 
     fn propose(&mut self, write: &NewWrite<'_>) -> ControlFlow<Stop, EntryId> {
-        let NewWrite { ref request, command, write_id, ref op, .. } = *write;
+        let NewWrite { ref request, command, ref op, .. } = *write;
         self.replica.expire_leases(&self.state);
         // A write of keys expires nothing itself. Without an entry in front that does, it would
         // report its lease as ended while the keys of that lease can still be read.
@@ -214,7 +228,7 @@ impl Node {
         }
         self.claim_for_old_holder(op.op())?;
         self.replica.keys_since_expiry += op.key_count();
-        let authored = self.with_author(&request.caller, write_id, op);
+        let authored = self.with_author(&request.caller, write);
         let entry = self.append_command(authored.as_deref().unwrap_or(command))?;
         if let Op::User(change) = op.op() {
             self.requests.withdrawals.proposed(entry, change);
@@ -346,14 +360,10 @@ impl Node {
         self.state.keyspace.data_bytes() + proposed
     }
 
-    /// Encodes the command again with its user and host, or returns `None` if the state needs
-    /// neither.
-    fn with_author(
-        &self,
-        caller: &Caller,
-        write_id: WriteId,
-        op: &DecodedOp<'_>,
-    ) -> Option<Vec<u8>> {
+    /// Encodes the command again with what the leader adds: its user and host, and the session of
+    /// its idempotency key. Returns `None` if the state needs none of them.
+    fn with_author(&self, caller: &Caller, write: &NewWrite<'_>) -> Option<Vec<u8>> {
+        let NewWrite { write_id, keyed, ref op, .. } = *write;
         let host = if op.has_holder() {
             caller.credentials.from.rsplit_once(':').map_or("", |(host, _)| host)
         } else {
@@ -361,11 +371,18 @@ impl Node {
         };
         let author =
             Author { user: self.access().owner(caller), host: host.trim_matches(['[', ']']) };
-        (author != Author::default()).then(|| {
-            let mut command = Vec::with_capacity(256);
-            Command::WriteBy { author, write_id, op: *op.op() }.encode(&mut command);
-            command
-        })
+        let op = *op.op();
+        let command = match keyed {
+            Some(Keyed { key, .. }) if wire::LEVEL_0_5 <= self.state.level.level => {
+                Command::KeyedWrite { key, author, write_id, op }
+            }
+            _ if author != Author::default() => Command::WriteBy { author, write_id, op },
+            Some(_) => Command::Write { write_id, op },
+            None => return None,
+        };
+        let mut encoded = Vec::with_capacity(write.command.len() + 256);
+        command.encode(&mut encoded);
+        Some(encoded)
     }
 
     /// Handles a write again that has waited for a cache or for a transfer of leadership.

@@ -192,6 +192,17 @@ impl Sessions {
         }
     }
 
+    /// Returns the lowest unanswered sequence number of a session, if it is open to `user`.
+    pub(crate) fn first_unanswered(&self, user: &str, id: SessionId) -> Option<u64> {
+        let session = self.table.get(&id).filter(|session| !session.is_foreign(user))?;
+        Some(session.first_unanswered)
+    }
+
+    /// Returns the sessions whose clients may still retry their first write.
+    pub(crate) fn with_first_write(&self) -> impl Iterator<Item = SessionId> {
+        self.table.iter().filter(|(_, session)| session.first_unanswered == 1).map(|(id, _)| *id)
+    }
+
     /// Returns this table with the limits of `bounds`.
     pub(crate) fn bounded(self, bounds: Bounds) -> Sessions {
         Sessions { bounds, ..self }

@@ -13,6 +13,7 @@ use wire::snapshot::{
 use super::State;
 use super::history::History;
 use super::history::snapshot::HistoryEncoder;
+use super::idempotency::IdempotencyKeys;
 use super::keyspace::Keyspace;
 use super::members::Members;
 use super::sessions::Sessions;
@@ -58,7 +59,7 @@ impl StateEncoder {
         let digest = state.digest_with(history.digest());
         let position = state.position.last.index;
         let history = HistoryEncoder::begin(history);
-        let State { keyspace, sessions, members, users, level, .. } = state;
+        let State { keyspace, sessions, idempotency_keys, members, users, level, .. } = state;
         let head = SnapshotHead {
             digest,
             horizon: sessions.horizon(),
@@ -80,6 +81,7 @@ impl StateEncoder {
         });
         let tables = std::iter::once(of_users)
             .chain(sessions.records())
+            .chain(idempotency_keys.records())
             .chain(keyspace.leases.records())
             .chain(keyspace.locks.records());
         StateEncoder {
@@ -166,6 +168,7 @@ pub(crate) struct Loading {
     head: Option<SnapshotHead>,
     users: Users,
     sessions: Sessions,
+    idempotency_keys: IdempotencyKeys,
     keyspace: Keyspace,
 }
 
@@ -230,6 +233,14 @@ impl Loading {
                     false => Err(SnapshotContentError::Order),
                 }
             }
+            (Record::KeyUsage(usage), Some(_)) => {
+                self.idempotency_keys.restore_usage(usage);
+                Ok(())
+            }
+            (Record::Fingerprints(fingerprints), Some(_)) => {
+                self.idempotency_keys.restore_fingerprints(fingerprints);
+                Ok(())
+            }
             (Record::Lease(lease), Some(_))
                 if locks.is_empty() && !has_keys && leases.restore(&lease) =>
             {
@@ -275,7 +286,15 @@ impl Loading {
     /// Returns the loaded state at `position`, once all content has been added. Fails if the
     /// content is incomplete, or does not match its digest.
     pub(crate) fn finish(self, position: SnapshotMeta) -> Result<State, SnapshotContentError> {
-        let Loading { level_max: _, partial, head, mut users, sessions, keyspace } = self;
+        let Loading {
+            level_max: _,
+            partial,
+            head,
+            mut users,
+            sessions,
+            idempotency_keys,
+            keyspace,
+        } = self;
         users.update();
         let counts = (sessions.count(), keyspace.key_count());
         let found =
@@ -289,6 +308,7 @@ impl Loading {
         let state = State {
             keyspace: keyspace.with_deleted_version_max(head.deleted_version_max),
             sessions,
+            idempotency_keys,
             members,
             users,
             level: head.level,

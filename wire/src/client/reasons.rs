@@ -36,6 +36,9 @@ encoded! {
         HandingOver = 12,
         /// This client writes much, and has to wait while a member catches up.
         CatchingUp = 13,
+        /// The user's share of the memory for idempotency keys is full, and the write has no
+        /// `since`.
+        KeysFull = 14,
     }
 
     /// Why a request is invalid, and should not be retried.
@@ -81,5 +84,9 @@ encoded! {
         /// The request names a time, but the clocks of the members differ now, or one was wrong
         /// around that time.
         UnreliableTime = 14,
+        /// The user has made another request with the same idempotency key.
+        KeyReused = 15,
+        /// The write with this idempotency key has run before, and its result is no longer kept.
+        AlreadyRan = 16,
     }
 }

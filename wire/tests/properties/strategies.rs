@@ -411,6 +411,7 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         BusyReason::RaisingLevel,
         BusyReason::HandingOver,
         BusyReason::CatchingUp,
+        BusyReason::KeysFull,
     ]);
     use RejectedReason::*;
     let rejected = select(vec![
@@ -428,6 +429,8 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         LeaseId,
         Budget,
         UnreliableTime,
+        KeyReused,
+        AlreadyRan,
     ]);
     prop_oneof![
         written().prop_map(Reply::Written),
@@ -750,13 +753,20 @@ prop_compose! {
 }
 
 pub(crate) fn command() -> impl Strategy<Value = Command<'static>> {
-    let author = (name(), name()).prop_map(|(user, host)| wire::Author { user, host });
+    let author = || (name(), name()).prop_map(|(user, host)| wire::Author { user, host });
+    let key =
+        (name(), name(), any::<(bool, u32)>()).prop_map(|(text, user, (has_since, keys_max))| {
+            wire::IdempotencyKey { text: text.as_bytes(), has_since, user, keys_max }
+        });
     let budget = any::<[u32; 3]>().prop_map(|[memory_bytes, disk_bytes, free_space_bytes]| {
         HistoryBudget { memory_bytes, disk_bytes, free_space_bytes }
     });
     prop_oneof![
         8 => (write_id(), op()).prop_map(|(write_id, op)| Command::Write { write_id, op }),
-        1 => (author, write_id(), op())
+        1 => (key, author(), write_id(), op()).prop_map(|(key, author, write_id, op)| {
+            Command::KeyedWrite { key, author, write_id, op }
+        }),
+        1 => (author(), write_id(), op())
             .prop_map(|(author, write_id, op)| Command::WriteBy { author, write_id, op }),
         1 => announce().prop_map(Command::Announce),
         1 => token_hash().prop_map(|token| Command::AddAdmin { token }),

@@ -580,9 +580,9 @@ pub(crate) fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
         return None;
     }
     match Command::decode(&entry[ENTRY_HEADER_LEN..]).expect("what was applied is a command") {
-        Command::Write { write_id, op } | Command::WriteBy { write_id, op, .. } => {
-            Some(((write_id.session, write_id.seq), op))
-        }
+        Command::Write { write_id, op }
+        | Command::WriteBy { write_id, op, .. }
+        | Command::KeyedWrite { write_id, op, .. } => Some(((write_id.session, write_id.seq), op)),
         Command::Announce(_)
         | Command::SetLevel(_)
         | Command::Expire

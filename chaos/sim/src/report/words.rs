@@ -69,6 +69,9 @@ impl fmt::Display for ShowRequest<'_> {
                 Ok(Command::Write { write_id, op }) => {
                     write!(f, "{}, {}", ShowOp(&op), ShowWriteId((write_id.session, write_id.seq)))
                 }
+                Ok(Command::KeyedWrite { key, op, .. }) => {
+                    write!(f, "{}, idempotency key {}", ShowOp(&op), shown(key.text))
+                }
                 Ok(
                     Command::Announce(_)
                     | Command::SetLevel(_)

@@ -9,6 +9,7 @@ mod damage; // files that have lost bytes
 mod disks; // slow and full disks
 mod formation; // first elections, and wiped disks
 mod history; // the limit and timestamps of the key history
+mod keyed; // writes with an idempotency key
 mod leases; // outages and elections
 mod lists; // long lists beside writers
 mod overload; // more writes than a cluster can take at once

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use raft::Index;
-use wire::{BusyReason, EventsPage, EventsRead, KeyRecord, Query, Reply, Request};
+use wire::{BusyReason, EventsPage, EventsRead, KeyRecord, Query, RejectedReason, Reply, Request};
 
 use super::body::Framing;
 use super::head::Head;
@@ -241,6 +241,11 @@ impl Exchange {
                 outcomes::written(*subject, written, reads.as_deref())
             }
             (HttpRequestKind::Write { has_since: true, .. }, Reply::SessionExpired) => forgotten(),
+            // These also settle an earlier attempt whose outcome was unknown.
+            (
+                _,
+                Reply::Rejected { reason: RejectedReason::KeyReused | RejectedReason::AlreadyRan },
+            ) => refusal(reply),
             (HttpRequestKind::Lock { token, .. }, Reply::Claim { position, state }) => {
                 outcomes::claim(*token, *state).with_position(*position)
             }

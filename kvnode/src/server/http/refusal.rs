@@ -28,6 +28,11 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { reason: BusyReason::CatchingUp } => {
             unavailable("large or frequent writes wait while a member catches up")
         }
+        Reply::Busy { reason: BusyReason::KeysFull } => later(
+            "429 Too Many Requests",
+            "this user's memory for idempotency keys is full: add ?since=N from GET /position, or \
+             wait until older keys have expired",
+        ),
         Reply::Busy { reason } => later("429 Too Many Requests", short_delay(*reason)),
         Reply::PositionGone { oldest, .. } => Response::text(
             "410 Gone",
@@ -85,6 +90,16 @@ pub(super) fn rejected(reason: RejectedReason) -> Response<'static> {
             "409 Conflict",
             "the members' clocks differ, or one was wrong around that time: give a position",
         ),
+        RejectedReason::KeyReused => Response::text(
+            "422 Unprocessable Content",
+            "this Idempotency-Key was used for another request within the last hour: repeat that \
+             request exactly, or use a new key for a new write",
+        ),
+        RejectedReason::AlreadyRan => never_again(
+            "unknown: an earlier attempt with this Idempotency-Key has run, and its response is no \
+             longer kept. This request will not run again: read the keys to find out what has \
+             happened",
+        ),
         RejectedReason::Ttl => {
             Response::text("400 Bad Request", "ttl is a time from 100ms to ten years")
         }
@@ -117,6 +132,10 @@ pub(crate) fn unknown() -> Response<'static> {
 pub(super) fn forgotten() -> Response<'static> {
     let why = "unknown: since is too old, so the cluster may have forgotten an earlier attempt. \
                This request will never run: read the keys to find out what has happened";
+    never_again(why)
+}
+
+fn never_again(why: &str) -> Response<'static> {
     Response::text("504 Gateway Timeout", why).with("Kvraft-Retry: never")
 }
 

@@ -6,12 +6,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use raft::Index;
-use sha2::{Digest as _, Sha256};
-use wire::{Credentials, Op, SessionId, TokenHash, WriteId};
+use wire::limits::IDEMPOTENCY_KEY_LEN_MAX;
+use wire::{Credentials, IdempotencyKey, Op, SessionId, TokenHash, WriteId};
 
 use super::parameters::{Parameter, bad, position};
 use super::response::Response;
-use crate::server::limits::{HTTP_IDLE_SESSIONS_MAX, IDEMPOTENCY_KEY_LEN_MAX};
+use crate::server::limits::HTTP_IDLE_SESSIONS_MAX;
 
 /// The `Idempotency-Key` header and the `since` parameter of a write, with which the client can
 /// retry the write without it taking effect twice.
@@ -45,25 +45,23 @@ impl Idempotency {
         }
     }
 
-    /// Returns the write id for `op` by `user`. Its session is a hash of the user, the idempotency
-    /// key and `op`, so a retry is recognised at every node and by every release. `applied`, the
-    /// node's current log position, stands in for a missing `since`.
-    pub(super) fn write_id(&self, user: &str, op: &Op<'_>, applied: Index) -> WriteId {
-        // Neither a name nor a header has a line feed.
-        let mut identity = format!("{user}\n{}\n", self.key).into_bytes();
-        op.encode(&mut identity);
-        let hash: [u8; 32] = Sha256::digest(identity).into();
-        let session = SessionId(u128::from_le_bytes(*hash.first_chunk().expect("it is longer")));
-        only_write(session, 1, self.since.unwrap_or(applied))
+    /// Appends the command for `op` with this key to `out`. `applied`, the node's current log
+    /// position, stands in for a missing `since`.
+    pub(super) fn encode_write(&self, op: &Op<'_>, applied: Index, out: &mut Vec<u8>) {
+        let key = IdempotencyKey {
+            text: self.key.as_bytes(),
+            has_since: self.since.is_some(),
+            ..IdempotencyKey::default()
+        };
+        wire::encode_keyed_write(key, birth_index(self.since.unwrap_or(applied)), op, out);
     }
 }
 
-/// Returns the id of write number `seq` of `session`, which has no other write pending. `before` is
-/// a log position from before the write's first attempt.
-fn only_write(session: SessionId, seq: u64, before: Index) -> WriteId {
+/// Returns the birth index for a write, given a log position from before its first attempt.
+fn birth_index(before: Index) -> Index {
     // With `before` itself, the write would be refused once the session that wrote there is
     // evicted, as happens when an idle hour ends.
-    WriteId { session, birth_index: before.next(), seq, first_unanswered: seq }
+    before.next()
 }
 
 /// A pool of reusable sessions for HTTP writes without an idempotency key. Each session carries one
@@ -127,7 +125,8 @@ impl BusySession {
     /// write from `applied`, the node's current log position, so a session that the cluster has
     /// evicted simply opens again.
     pub(super) fn write_id(&self, applied: Index) -> WriteId {
-        only_write(self.session.id, self.session.last_seq, applied)
+        let Session { id, last_seq: seq, .. } = self.session;
+        WriteId { session: id, birth_index: birth_index(applied), seq, first_unanswered: seq }
     }
 }
 
@@ -144,15 +143,6 @@ impl Drop for BusySession {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// A retry may reach a node of a later release, which must derive the same session id.
-    #[test]
-    fn the_session_id_derived_from_an_idempotency_key_stays_the_same_across_releases() {
-        let idempotency = Idempotency::parse(Some("key"), None).unwrap().unwrap();
-        let write_id = idempotency.write_id("ann", &Op::incr(b"k", 1), Index(7));
-        assert_eq!(write_id.session, SessionId(0x8851affea88e5a3e5cbc378faa020d29));
-        assert_eq!(write_id.birth_index, Index(8));
-    }
 
     #[test]
     fn a_pooled_session_is_reused_only_when_it_is_idle_and_only_with_the_same_credentials() {

@@ -39,7 +39,7 @@ pub(super) fn entry(index: Index, bytes: &[u8]) -> (String, (String, String)) {
             };
             (label, Vec::from_iter(all).join(", "))
         }
-        (_, Ok(Command::Write { write_id, op } | Command::WriteBy { write_id, op, .. })) => {
+        (_, Ok(command)) if let Some((_, write_id, op)) = command.clone().into_write() => {
             let text =
                 format!("{}, {}", ShowOp(&op), ShowWriteId((write_id.session, write_id.seq)));
             (assignment(&op).unwrap_or_else(|| verb(&text)), text)

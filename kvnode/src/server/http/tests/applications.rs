@@ -90,16 +90,45 @@ fn a_retry_of_any_write_with_its_idempotency_key_gets_the_first_response_and_cha
         ("POST /locks/held?ttl=1h", "", 202),
         (&format!("DELETE /locks/held?token={token}"), "", 204),
     ];
-    let mut run =
-        || requests.map(|(line, body, status)| host.ask_with(line, KEYED, body).expect(status));
+    let keyed = |number: usize| format!("Idempotency-Key: {number}\r\n");
+    let mut run = || {
+        let numbered = requests.iter().enumerate();
+        Vec::from_iter(numbered.map(|(number, (line, body, status))| {
+            host.ask_with(line, &keyed(number), body).expect(*status)
+        }))
+    };
     assert_eq!(run(), run());
-    assert_eq!(host.ask_with("POST /kv/k?incr", "Idempotency-Key: \"one\"\r\n", "").body, "11");
-    assert_eq!(host.ask_with("POST /kv/k?incr", "Idempotency-Key: two\r\n", "").body, "1");
+    assert_eq!(host.ask_with("POST /kv/k?incr", "Idempotency-Key: \"3\"\r\n", "").body, "11");
+
+    let before = host.applied();
+    for (number, (line, body, _)) in requests.iter().enumerate() {
+        host.ask_with(line, &keyed((number + 1) % requests.len()), body).expect(422);
+    }
+    assert_eq!(host.applied(), before);
+    assert_eq!(host.ask_with("POST /kv/k?incr", KEYED, "").body, "1");
+}
+
+#[test]
+fn an_idempotency_key_with_another_value_path_parameter_or_condition_gets_422() {
+    let mut host = Host::start();
+    let first = host.ask_with("PUT /kv/k", KEYED, "v").expect(204);
+    let conditional = format!("{KEYED}If-Match: \"1\"\r\n");
+    for (line, fields, body) in [
+        ("PUT /kv/k", KEYED, "w"),
+        ("PUT /kv/k?since=1", KEYED, "w"),
+        ("PUT /kv/l", KEYED, "v"),
+        ("PUT /kv/k?ttl=1h", KEYED, "v"),
+        ("PUT /kv/k", &conditional, "v"),
+    ] {
+        let answer = host.ask_with(line, fields, body).expect(422);
+        assert!(answer.body.contains("another request"), "{answer:?}");
+    }
+    assert_eq!(host.ask_with("PUT /kv/k?since=1", KEYED, "v"), first);
 }
 
 #[test]
 #[ignore = "full tier"]
-fn a_retry_with_since_is_unknown_with_status_504_and_does_not_run_once_its_session_is_evicted() {
+fn a_retry_with_since_or_without_gets_status_504_and_does_not_run_once_its_session_is_evicted() {
     let mut host = Host::start();
     host.ask("PUT /kv/pooled").expect(204);
     let line = format!("POST /kv/k?incr&since={}", host.ask("GET /position").body);
@@ -107,7 +136,12 @@ fn a_retry_with_since_is_unknown_with_status_504_and_does_not_run_once_its_sessi
     for _ in 0..SESSIONS_MAX / 1024 {
         host.write_natively(Op::delete(b"other"), 1024);
     }
-    assert!(host.ask_with(&line, KEYED, "").expect(504).head.contains("Kvraft-Retry: never"));
+    // The cluster cannot know whether it has forgotten the last of these keys.
+    for (line, key) in
+        [(&*line, KEYED), ("POST /kv/k?incr", KEYED), (&line, "Idempotency-Key: 2\r\n")]
+    {
+        assert!(host.ask_with(line, key, "").expect(504).head.contains("Kvraft-Retry: never"));
+    }
     // The session of the pool was evicted too, and opens again.
     assert_eq!(host.ask("POST /kv/k?incr").body, "2");
 }
