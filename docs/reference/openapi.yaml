@@ -570,7 +570,11 @@ components:
     IdempotencyKey:
       name: Idempotency-Key
       in: header
-      description: A random text for this write. A retry with it gets the first response.
+      description: >-
+        A random text for this write, which then runs only once within an hour. A retry gets the
+        first response, or 504 with Kvraft-Retry if that is no longer kept. Another request with the
+        same key gets 422. Without since, a new key gets 429 while the user's memory for keys is
+        full.
       schema: {type: string, minLength: 1, maxLength: 255}
     Since:
       name: since
@@ -604,7 +608,7 @@ components:
       description: The age of a stale read, or the word unknown.
       schema: {type: string}
     Kvraft-Retry:
-      description: Present if since is too old, so that no retry can learn the outcome.
+      description: Present if the response is no longer kept, so that no retry can get it.
       schema: {type: string, enum: [never]}
 
   responses:
