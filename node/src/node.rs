@@ -339,8 +339,9 @@ impl Node {
         !self.members().contains(me) && me.0 <= self.state.last_applied().index.0
     }
 
-    /// Returns the reply to every request if this node was removed, is contradicted by its cluster, or runs on an old copy of its
-    /// data. Such a node must serve nothing, since it would never hear that a user has lost a role.
+    /// Returns the reply to every request if this node was removed, is contradicted by its cluster,
+    /// or runs on an old copy of its data. Such a node must serve nothing, since it would never
+    /// hear that a user has lost a role.
     pub(crate) fn refusal_if_excluded(&self) -> Option<Reply> {
         if let Some(message) = self.old_copy.clone().or_else(|| self.replica.contradiction()) {
             return Some(Reply::Unavailable { message });

@@ -117,7 +117,8 @@ encoded! {
             /// The operation to execute.
             op: Op<'a>,
         } = 9,
-        /// Records a jump of the wall clock, or the beginning or end of a dispute about it. Level 7.
+        /// Records a jump of the wall clock, or the beginning or end of a dispute about it. Level
+        /// 7.
         Clock(clock::ClockNote) = 12,
     }
 
