@@ -248,8 +248,8 @@ pub(crate) fn next_steps(dir: &Path, Index(position): Index) -> String {
     format!(
         "Positions, fencing tokens and versions continue at {position}. Restart the clients of \
          the old cluster.\nTheir locks stay held for a full TTL after the start, and lease {lease} \
-         holds all other locks for {wait_s} s.\nRun it, with its usual settings: {start}\nAdd other \
-         members:               kvcli member add NAME=HOST:PORT"
+         holds all other locks for {wait_s} s.\nRun it, with its usual settings: {start}\nAdd \
+         other members:               kvcli member add NAME=HOST:PORT"
     )
 }
 

@@ -775,7 +775,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command<'static>> {
         1 => any::<(bool, i64, bool, u64, Option<(u64, i64)>)>().prop_map(
             |(is_disputed, jump_ms, is_measured, last_change_ms, boot)| {
                 let boot = boot.map(|(id, wall_ms)| wire::BootTime { id, wall_ms });
-                let note = wire::ClockNote { is_disputed, jump_ms, is_measured, last_change_ms, boot };
+                let note =
+                    wire::ClockNote { is_disputed, jump_ms, is_measured, last_change_ms, boot };
                 Command::Clock(note)
             }
         ),

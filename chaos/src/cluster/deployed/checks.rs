@@ -275,7 +275,8 @@ impl Deployed {
             Ok(Err(Exit::Unsupported.with_message(format!(
                 "a network fault would have no effect: the firewall of {host} has seen no packet \
                  from {from} to {to} in {TRAFFIC_WAIT:?}. Something else may block that link or \
-                 translate its addresses. Nodes that share a machine must each listen on their own address"
+                 translate its addresses. Nodes that share a machine must each listen on their own \
+                 address"
             ))))
         })
     }
