@@ -98,8 +98,8 @@ impl IdempotencyKeys {
         write_id: &WriteId,
     ) -> Verdict {
         let hash = key.hash();
-        let has_run = match self.fingerprints.request_of(hash as u64) {
-            Some(request) if request != write_id.session.0 as u32 => {
+        let has_run = match self.fingerprints.request_of(low_half(hash)) {
+            Some(request) if request != request_hash(write_id) => {
                 return Verdict::Refused(KeyRefusal::KeyReused);
             }
             Some(_) => true,
@@ -107,7 +107,7 @@ impl IdempotencyKeys {
         };
         let own = self.by_user.get(key.user).copied().unwrap_or_default();
         let has_memory = own.kept + self.count < u64::from(key.keys_max);
-        let kept = Verdict::Run(Permit { write_id: *write_id, key: Some(hash as u64) });
+        let kept = Verdict::Run(Permit { write_id: *write_id, key: Some(low_half(hash)) });
         // The usual case needs no search among the sessions.
         if !has_run && !key.has_since && own.skipped == 0 && has_memory {
             return kept;
@@ -118,7 +118,7 @@ impl IdempotencyKeys {
             _ => {}
         }
         // The sequence number of a skipped write tells its request from others with the same key.
-        let seq = (write_id.session.0 as u64 >> 1) + 1;
+        let seq = (low_half(write_id.session.0) >> 1) + 1;
         let by_key = WriteId { session: SessionId(hash), seq, first_unanswered: seq, ..*write_id };
         let skipped = Verdict::Run(Permit { write_id: by_key, key: None });
         match sessions.first_unanswered(key.user, by_key.session) {
@@ -139,7 +139,7 @@ impl IdempotencyKeys {
         let until_s = u32::try_from(until_s).unwrap_or(u32::MAX);
         let usage = match permit.key {
             Some(key) => {
-                self.push(Fingerprint { key, request: permit.write_id.session.0 as u32, until_s });
+                self.push(Fingerprint { key, request: request_hash(&permit.write_id), until_s });
                 Usage { kept: 1, skipped: 0 }
             }
             None => Usage { kept: 0, skipped: 1 },
@@ -269,5 +269,14 @@ impl IdempotencyKeys {
 
 /// Returns what stands in for the hash of a user and a key, if only a write's session is known.
 fn key_of(session: SessionId) -> u64 {
-    mix(mix(session.0 as u64) ^ (session.0 >> 64) as u64)
+    mix(mix(low_half(session.0)) ^ (session.0 >> 64) as u64)
+}
+
+/// Returns the bits of a keyed write's session id that its fingerprint keeps.
+fn request_hash(write_id: &WriteId) -> u32 {
+    (write_id.session.0 & 0xffff_ffff) as u32
+}
+
+fn low_half(hash: u128) -> u64 {
+    (hash & 0xffff_ffff_ffff_ffff) as u64
 }
