@@ -131,16 +131,6 @@ pub(crate) fn create_anew(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn
     }
 }
 
-/// Opens a file. If it does not exist, creates it and makes its name durable.
-pub(crate) fn open_or_create(disk: &mut dyn Disk, path: &str) -> io::Result<Box<dyn File>> {
-    match disk.open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            disk.create(path).and_then(|file| disk.sync_dir(parent(path)).map(|()| file))
-        }
-        file => file,
-    }
-}
-
 /// Returns the names in a directory, or an empty list if the directory does not exist.
 pub(crate) fn list_existing(disk: &mut dyn Disk, dir: &str) -> io::Result<Vec<String>> {
     match disk.list(dir) {

@@ -35,7 +35,7 @@ use raft::{EntryId, HardState, Incarnation, Index, NodeId, Start, Term};
 
 use crate::checksum::location_crc;
 use crate::directory::identity::Identity;
-use crate::disk::{Disk, open_or_create, salvage};
+use crate::disk::{Disk, salvage};
 use crate::error::OpenError;
 use crate::limits::{BLOCK_LEN, PROMISED_LEN_MAX};
 use crate::log::salt::Salt;
@@ -202,7 +202,12 @@ impl Promised {
         identity: &Identity,
         path: &str,
     ) -> io::Result<()> {
-        let file = open_or_create(disk, path)?;
+        let file = match disk.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                disk.create(path).and_then(|file| disk.sync_dir("").map(|()| file))?
+            }
+            file => file?,
+        };
         file.write_at(0, &self.encode(identity))?;
         file.sync()
     }

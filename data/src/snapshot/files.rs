@@ -113,7 +113,7 @@ impl Snapshots {
             && !parity.is_saved(disk, cluster_id).map_err(open_error(PARITY))?
         {
             snapshots.unsaved_parity = Some(parity);
-            snapshots.save_parity(disk).map_err(open_error(PARITY))?;
+            while snapshots.save_parity(disk).map_err(open_error(PARITY))? {}
         }
         for leftover in &found.leftovers {
             disk.remove(leftover).map_err(open_error(leftover))?;
@@ -124,15 +124,16 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// Saves the parity of the newest snapshot with one sync, and returns whether that was due. If
-    /// the disk is full, it stays due until deleting other files has made space.
+    /// Makes one sync towards saving the parity of the newest snapshot, and returns whether that
+    /// was due. If the disk is full, it stays due until deleting other files has made space.
     pub(crate) fn save_parity(&mut self, disk: &mut dyn Disk) -> io::Result<bool> {
         let Some(parity) = &self.unsaved_parity else { return Ok(false) };
-        match parity.save(disk, self.cluster_id) {
+        match parity.save_step(disk, self.cluster_id) {
             Err(error) if is_no_space(&error) => return Ok(false),
-            saved => saved?,
+            Err(error) => return Err(error),
+            Ok(true) => self.unsaved_parity = None,
+            Ok(false) => {}
         }
-        self.unsaved_parity = None;
         Ok(true)
     }
 

@@ -404,8 +404,8 @@ impl Store {
             || self.snapshots.removable_count() > TRIM_LATE_SNAPSHOTS
     }
 
-    /// Deletes an unneeded file, or a slice of a large one. The first call after a new snapshot
-    /// saves that snapshot's parity instead, since the files hold the only other copy of its state.
+    /// Deletes an unneeded file, or a slice of a large one. The first calls after a new snapshot
+    /// save that snapshot's parity instead, since the files hold the only other copy of its state.
     ///
     /// # Errors
     ///

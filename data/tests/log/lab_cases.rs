@@ -234,7 +234,9 @@ fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
         transfer(&mut from.store, &mut to.store, 1000);
         to.store.install(id(10, 1), vote(1, 0)).expect("the disk is healthy");
         for log in [&mut from, &mut to] {
-            log.store.trim_slice().expect("the parity of the newer snapshot is saved");
+            for _ in 0..2 {
+                log.store.trim_slice().expect("the file of the parity is created and written");
+            }
             let used = log.disk.used();
             assert!(log.store.needs_trim());
             log.store.trim_slice().expect("the disk is healthy");
