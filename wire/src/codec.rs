@@ -554,6 +554,11 @@ impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
             F::write(value, out);
         }
     }
+
+    #[cfg(test)]
+    fn type_name() -> String {
+        F::type_name()
+    }
 }
 
 /// The encoding of a list that may have more than `MEMBERS_MAX` items, such as a page.

@@ -272,8 +272,12 @@ mod tests {
     /// Returns a leader, and the last entry of its snapshot of 2,000 chunks.
     fn with_snapshot() -> (Member, EntryId) {
         let mut leader = Member::leader();
-        // The first tick logs the cluster's level.
-        leader.tick(0);
+        // Ticks log the rises of the cluster's level, which must not follow the put.
+        while leader.node.level().level < wire::LEVEL_MAX {
+            leader.tick(0);
+            leader.drive();
+            leader.both_accept();
+        }
         let birth_index = raft::Index(1);
         let write_id = WriteId { session: SessionId(1), birth_index, seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
