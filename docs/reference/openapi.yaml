@@ -621,7 +621,7 @@ components:
         Retry-After: {$ref: "#/components/headers/Retry-After"}
       content: {text/plain: {schema: {type: string}}}
     Unknown:
-      description: The write may have taken effect. Retry it only with its Idempotency-Key.
+      description: The write may have taken effect. Retry it only with its Idempotency-Key, and only if Kvraft-Retry is not never.
       headers:
         Kvraft-Retry: {$ref: "#/components/headers/Kvraft-Retry"}
       content: {text/plain: {schema: {type: string}}}
