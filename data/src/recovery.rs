@@ -332,6 +332,7 @@ fn start_empty_log(
     promised.offset = SEGMENT_START_LEN;
     promised.last = base;
     promised.floor = Some(floor);
+    promised.commit_index = Index(0);
     promised.write(disk, identity).map_err(open_error(PROMISED[0]))
 }
 

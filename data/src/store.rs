@@ -121,6 +121,8 @@ pub struct Store {
     terms: Terms,
     hard_state: HardState,
     commit_index: Index,
+    /// The last entry that the caller has applied, for the next record in `promised`.
+    applied_index: Index,
     /// Whether the log ends with a seal: an empty batch that proves that the previous one was
     /// synced.
     sealed: bool,
@@ -238,6 +240,7 @@ impl Store {
             terms,
             hard_state: recovered.hard_state,
             commit_index: recovered.commit_index,
+            applied_index: Index(0),
             sealed,
             cache: Cache::default(),
             cache_bytes: options.cache_bytes,

@@ -227,6 +227,7 @@ impl Node {
         }
         if first <= self.state.last_applied().index {
             outbox.all_applied();
+            self.replica.store.set_applied(self.state.last_applied().index);
             self.replica.evict(self.state.last_applied().index);
         }
         Ok(())

@@ -77,6 +77,7 @@ impl Node {
         let floor = store.promised().floor;
         let roster = Roster::decode(&store.promised().roster).ok_or(OpenError::Promised)?;
         TooOld::check(&roster.level, config.level_max)?;
+        recovered.commit_index = recovered.commit_index.max(store.promised().commit_index);
         if floor.is_none() && store.promised().integrity.cut.is_none() {
             // The roster was made from an applied state, so its entries are committed.
             recovered.commit_index = recovered.commit_index.max(roster.index);

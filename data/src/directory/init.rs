@@ -144,6 +144,7 @@ fn create_log(
         last: EntryId { index: beginning.first_index.prev(), term: beginning.last_entry_term },
         is_closed: false,
         floor: None,
+        commit_index: Index(0),
         integrity: Integrity::default(),
         starts: Vec::new(),
         roster: Roster { is_sole_voter, bytes: Vec::new() },

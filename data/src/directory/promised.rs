@@ -22,10 +22,9 @@
 //! |    112 |    8 | count      | then as many starts: number (8), incarnation (8)                     |
 //! |      - |    - | roster     | the rest                                                             |
 //!
-//! With flag 8 an [`Integrity`] follows the `len` bytes, where a reader that does not know the flag
-//! ignores it: a CRC-32C (4) that continues `crc`, and then the cut's index and term,
-//! `unverified_after` and `contradicted_at` (8 each). An index is stored plus one, and as 0 if
-//! there is none.
+//! With flag 8 an *extension* follows the `len` bytes, where a reader that does not know the flag
+//! ignores it. It has a CRC-32C (4) that continues `crc`, then `commit_index`, and then the fields
+//! of [`Integrity`] (8 each). Their indexes are stored plus one, and as 0 if there is none.
 
 use std::io;
 
@@ -47,7 +46,7 @@ pub(crate) const PROMISED: [&str; 2] = ["promised", "promised.copy"];
 const FLAG_CLOSED: u64 = 1;
 const FLAG_SOLE_VOTER: u64 = 2;
 const FLAG_RECYCLED: u64 = 4;
-const FLAG_INTEGRITY: u64 = 8;
+const FLAG_EXTENDED: u64 = 8;
 
 /// The content of the file `promised`: the facts that must survive any damage to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,6 +69,9 @@ pub struct Promised {
     /// The last entry that the log had before damage destroyed entries, or `None` once the log has
     /// caught up with it again. See `raft::Raft::set_floor`.
     pub floor: Option<EntryId>,
+    /// An entry up to `last` that is known to be committed. A batch can tell that only of earlier
+    /// ones.
+    pub commit_index: Index,
     pub integrity: Integrity,
     pub(crate) starts: Vec<Start>,
     pub roster: Roster,
@@ -97,35 +99,44 @@ pub struct Cut {
     pub term: Term,
 }
 
-impl Integrity {
-    const LEN: usize = 4 * size_of::<u64>();
+/// The fields of a [`Promised`] that are stored after its other ones.
+#[derive(Default, PartialEq)]
+struct Extension {
+    commit_index: Index,
+    integrity: Integrity,
+}
+
+impl Extension {
+    const NUMBER_COUNT: usize = 5;
 
     fn encode(&self) -> Vec<u8> {
+        let Integrity { cut, unverified_after, contradicted_at } = self.integrity;
         let number = |index: Option<Index>| index.map_or(0, |index| index.0 + 1);
-        let numbers = [
-            number(self.cut.map(|cut| cut.after)),
-            self.cut.map_or(0, |cut| cut.term.0),
-            number(self.unverified_after),
-            number(self.contradicted_at),
+        let numbers: [u64; Extension::NUMBER_COUNT] = [
+            self.commit_index.0,
+            number(cut.map(|cut| cut.after)),
+            cut.map_or(0, |cut| cut.term.0),
+            number(unverified_after),
+            number(contradicted_at),
         ];
         numbers.into_iter().flat_map(u64::to_le_bytes).collect()
     }
 
     /// Decodes the checksum and the fields that follow a record whose checksum is `record_crc`.
-    fn decode(mut bytes: &[u8], record_crc: u32) -> Option<Integrity> {
+    fn decode(mut bytes: &[u8], record_crc: u32) -> Option<Extension> {
         let crc = bytes.read_u32::<LE>().ok()?;
-        let mut fields = bytes
-            .get(..Integrity::LEN)
-            .filter(|fields| crc32c_append(record_crc, fields) == crc)?;
-        let mut numbers = [0; 4];
+        let mut numbers = [0; Extension::NUMBER_COUNT];
+        let fields = bytes.get(..size_of_val(&numbers));
+        let mut fields = fields.filter(|fields| crc32c_append(record_crc, fields) == crc)?;
         fields.read_u64_into::<LE>(&mut numbers).ok()?;
-        let [after, term, unverified_after, contradicted_at] = numbers;
+        let [commit_index, after, term, unverified_after, contradicted_at] = numbers;
         let index = |number: u64| number.checked_sub(1).map(Index);
-        Some(Integrity {
+        let integrity = Integrity {
             cut: index(after).map(|after| Cut { after, term: Term(term) }),
             unverified_after: index(unverified_after),
             contradicted_at: index(contradicted_at),
-        })
+        };
+        Some(Extension { commit_index: Index(commit_index), integrity })
     }
 }
 
@@ -222,17 +233,19 @@ impl Promised {
             last,
             is_closed,
             floor,
+            commit_index,
             integrity,
             starts,
             roster,
         } = self;
         let floor = floor.unwrap_or_default();
         let flag_if = |is_set, flag| if is_set { flag } else { 0 };
-        let has_doubts = *integrity != Integrity::default();
+        let extension = Extension { commit_index: *commit_index, integrity: *integrity };
+        let is_extended = extension != Extension::default();
         let flags = flag_if(*is_closed, FLAG_CLOSED)
             | flag_if(roster.is_sole_voter, FLAG_SOLE_VOTER)
             | flag_if(segment.is_recycled, FLAG_RECYCLED)
-            | flag_if(has_doubts, FLAG_INTEGRITY);
+            | flag_if(is_extended, FLAG_EXTENDED);
         let mut numbers = vec![
             *sequence,
             hard_state.term.0,
@@ -257,8 +270,8 @@ impl Promised {
         let len = u32::try_from(body.len()).expect("a roster is short");
         let crc = checksum(identity, &body);
         let mut bytes = [&crc.to_le_bytes(), &len.to_le_bytes(), &body[..]].concat();
-        if has_doubts {
-            let fields = integrity.encode();
+        if is_extended {
+            let fields = extension.encode();
             bytes.extend(crc32c_append(crc, &fields).to_le_bytes());
             bytes.extend(fields);
         }
@@ -295,9 +308,9 @@ impl Promised {
         let start =
             |_| Some(Start { number: next()?.try_into().ok()?, incarnation: Incarnation(next()?) });
         let starts = (0..count).map(start).collect::<Option<_>>()?;
-        let integrity = match flags & FLAG_INTEGRITY {
-            0 => Integrity::default(),
-            _ => Integrity::decode(&bytes[len as usize..], crc)?,
+        let Extension { commit_index, integrity } = match flags & FLAG_EXTENDED {
+            0 => Extension::default(),
+            _ => Extension::decode(&bytes[len as usize..], crc)?,
         };
         let roster = Roster { is_sole_voter: flags & FLAG_SOLE_VOTER != 0, bytes: body.to_vec() };
         Some(Promised {
@@ -309,6 +322,7 @@ impl Promised {
             last,
             is_closed: flags & FLAG_CLOSED != 0,
             floor,
+            commit_index,
             integrity,
             starts,
             roster,

@@ -1,7 +1,7 @@
 //! Keeps the term, the vote and the synced end of the log up to date in the file `promised`. Part
 //! of [`Store`].
 
-use raft::EntryId;
+use raft::{EntryId, Index};
 
 use crate::directory::promised::{Integrity, PROMISED, Promised, Roster};
 use crate::error::StoreError;
@@ -43,6 +43,12 @@ impl Store {
     /// `record_step` until `has_urgent_record` returns false.
     pub fn set_roster(&mut self, roster: Roster) {
         self.recorded.urgent = self.change_record(|promised| promised.roster = roster);
+    }
+
+    /// Notes that the log is applied up to `index`. The next record in `promised` says that it is
+    /// committed, which costs no sync of its own.
+    pub fn set_applied(&mut self, index: Index) {
+        self.applied_index = index;
     }
 
     /// Replaces the saved doubts about the log, so far only in memory. Call `record_step` until
@@ -140,6 +146,7 @@ impl Store {
         if self.pending.is_none() {
             promised.hard_state = self.hard_state;
             promised.last = last;
+            promised.commit_index = promised.commit_index.max(self.applied_index).min(last.index);
             promised.offset = promised.offset.max(reach);
             promised.floor.take_if(|floor| floor.rank() <= last.rank());
         }

@@ -196,8 +196,7 @@ fn recovery_refuses_a_log_with_a_stale_end_marker_before_later_batches() {
         let damaged = disk.fork();
         destroy_trailer(&damaged, &path, offset);
         let mut bytes = damaged.content(&path).unwrap();
-        let end = data::written_len(&bytes);
-        bytes.copy_within(end..end + 8, offset.try_into().unwrap());
+        bytes.copy_within(44..52, offset.try_into().unwrap()); // the salt is the end mark
         damaged.set_content(&path, &bytes);
         assert!(is_refused(&damaged), "{path}, offset {offset}");
     }

@@ -270,3 +270,17 @@ fn a_cluster_returns_by_itself_and_says_what_it_risks_if_that_power_cut_also_kil
     cluster.agree(b"y", 2);
     assert!(health_findings(&cluster, 0).contains("had to go on without knowing"));
 }
+
+/// Otherwise a leader that lacks this write could replace it unnoticed.
+#[test]
+fn a_node_that_restarts_alone_knows_that_the_last_write_before_a_pause_was_committed() {
+    let (mut cluster, Nodes { leader, holder, .. }) = held_by_two();
+    cluster.crash(leader);
+    cluster.crash(holder);
+    for node in [leader, holder] {
+        cluster.start(node);
+        cluster.run_for_ms(100);
+        assert_eq!(cluster.peek(node, b"k").expect("it is applied again").value, VALUE);
+        cluster.crash(node);
+    }
+}
