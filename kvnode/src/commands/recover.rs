@@ -174,20 +174,22 @@ fn make_cluster(
     let last = survivor.state.last_applied();
     let position = first_position::choose(args.position, last.index, Duration::ZERO)?;
     found(survivor, position, dir, &new)?;
-    let of_old_members = match args.rehearsal {
-        true => {
+    let advice = match args.rehearsal {
+        true => format!(
             "The old cluster is not affected. Run this one at other addresses, and keep the \
-                 clients of the old one away from it."
-        }
-        false => {
-            "The old members cannot join: delete their directories before they are used again."
-        }
+             clients of the old one away from it: kvnode run --data-dir {} --listen-client \
+             HOST:PORT",
+            dir.display()
+        ),
+        false => format!(
+            "{}\nThe old members cannot join: delete their directories before they are used again.",
+            next_steps(dir, position)
+        ),
     };
     say(format_args!(
-        "{} is now {}, its only member, with everything up to {last}.\n{}\n{of_old_members}",
+        "{} is now {}, its only member, with everything up to {last}.\n{advice}",
         dir.display(),
         description(&new),
-        next_steps(dir, position),
     ));
     Ok(())
 }

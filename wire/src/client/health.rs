@@ -163,10 +163,10 @@ const CONTRADICTED: Rule = Rule {
          COPY",
         "make a separate cluster of the copy: kvnode recover --rehearsal --data-dir COPY \
          --new-cluster NAME=127.0.0.1:7299",
-        "start that on addresses of its own: kvnode run --data-dir COPY --listen-client \
-         127.0.0.1:7199",
-        "save its keys, compare them with the cluster's, and write again what is missing: kvcli \
-         --endpoints 127.0.0.1:7199 dump",
+        "start that on a port of its own, with its usual host and --tls: kvnode run --data-dir COPY \
+         --listen-client HOST:7199",
+        "save its keys, and stop it: kvcli --endpoints HOST:7199 dump -o jsonl",
+        "see how they differ from the cluster's, and load what is lost: kvcli load FILE --dry-run",
         "then move its data directory away, and give it an empty one: kvcli member replace NAME \
          NAME=HOST:PORT",
     ],
@@ -182,8 +182,8 @@ const UNVERIFIED: Rule = Rule {
     next: &[
         "a power cut does that and loses nothing. Otherwise, see whether the disk has failed: \
          journalctl --dmesg",
-        "start any member that is still away. If it has applied writes that are lost, it says how \
-         to rescue them: kvcli doctor",
+        "a member that is still away may have the last copy of a lost write. Before you start it, \
+         copy its directory, and read the copy with `kvnode recover --rehearsal`: cp -a DIR COPY",
     ],
 };
 const REFILLING: Rule = Rule {

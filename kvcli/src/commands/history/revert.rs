@@ -272,7 +272,7 @@ fn report(outcome: &Outcome, settings: &Settings) -> Result<(), Failure> {
 fn ensure_complete(Skipped { conflicts, expired }: Skipped) -> Result<(), Failure> {
     let reasons = [
         (conflicts, "that changed meanwhile"),
-        (expired, "whose lease has ended. For a new lease, add: --ttl TIME"),
+        (expired, "whose lease has ended. For a new lease, revert only such keys with: --ttl TIME"),
     ];
     let parts: Vec<String> = reasons
         .iter()
