@@ -142,7 +142,7 @@ fn excluding_one_kind_of_fault_does_not_change_the_others() {
 
 /// Pairs of fault kinds and the observable effects that only those kinds can cause.
 const CAUSES: [(&[FaultKind], &[Effect]); 23] = [
-    (&[FaultKind::PowerCuts], &[Effect::AllPowerLost]),
+    (&[FaultKind::PowerCuts, FaultKind::Damage], &[Effect::AllPowerLost]),
     (
         &[
             FaultKind::PowerCuts,
@@ -151,6 +151,7 @@ const CAUSES: [(&[FaultKind], &[Effect]); 23] = [
             FaultKind::Replacements,
             FaultKind::Removals,
             FaultKind::Recoveries,
+            FaultKind::Damage,
         ],
         &[Effect::PowerLost, Effect::LostSector],
     ),

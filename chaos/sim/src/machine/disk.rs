@@ -273,7 +273,8 @@ impl WatchedDisk {
         } else if has_cut {
             // Entries that the lost batches had replaced are back.
             let log = &mut durability.log;
-            let base = log.base.index;
+            // The recovered log begins later than the model if an old segment is gone too.
+            let base = log.base.index.max(recovered.base.index);
             let mut entries = recovered.entries.iter().filter(|meta| base < meta.index).peekable();
             let mut first_lost = base.next();
             while entries.next_if(|meta| log.term_at(meta.index) == Some(meta.term)).is_some() {

@@ -62,7 +62,9 @@ fn health_findings(cluster: &Cluster, node: usize) -> String {
 }
 
 fn wait_repaired(cluster: &mut Cluster, node: usize, repairs: u64) {
-    let is_done = |cluster: &mut Cluster| cluster.status(node).setup.repairs == repairs;
+    let is_done = |cluster: &mut Cluster| {
+        cluster.status(node).setup.repairs == repairs && cluster.peek(node, b"k").is_some()
+    };
     assert!(cluster.run_until(30_000, is_done), "{}", cluster.describe());
     assert_eq!(cluster.peek(node, b"k").expect("it was acknowledged").value, VALUE);
 }
