@@ -182,12 +182,14 @@ fn a_revert_to_a_time_is_refused_if_the_only_node_has_always_had_a_wrong_clock()
     cluster.start_all();
     cluster.wait_healthy();
     text(&cluster, "put k good");
-    // A time in the near future means the present, which no tolerance moves before the write.
-    let mut date = programs::command("date");
-    let then = date.args(["-ud", "5 minutes", "+%FT%TZ"]).output().expect("it runs").stdout;
-    let then = String::from_utf8_lossy(&then).trim().to_owned();
-    for line in ["revert k --yes --to", "get k --at", "scan --at", "dump --at", "diff --at"] {
-        run(&cluster, 6, &format!("{line} {then}")).expect_output(&["this machine's clock"]);
+    // Both times are after the write, the first by less than the tolerance for clocks.
+    for offset in ["1 second", "5 minutes"] {
+        let mut date = programs::command("date");
+        let then = date.args(["-ud", offset, "+%FT%TZ"]).output().expect("it runs").stdout;
+        let then = String::from_utf8_lossy(&then).trim().to_owned();
+        for line in ["revert k --yes --to", "get k --at", "scan --at", "dump --at", "diff --at"] {
+            run(&cluster, 6, &format!("{line} {then}")).expect_output(&["this machine's clock"]);
+        }
     }
     assert_eq!(text(&cluster, "dump"), "k\tgood\n");
 }

@@ -1,6 +1,7 @@
 //! Checks a question by time against this machine's clock. A cluster whose clocks have always been
 //! wrong cannot notice that by itself, and a single node has nothing to compare its clock with.
 
+use std::cmp::Ordering;
 use std::time::UNIX_EPOCH;
 
 use clerk::internal::{Page, TypedRequest, requests};
@@ -31,21 +32,34 @@ pub(crate) fn check(request: &TypedRequest<Page>, settings: &Settings) -> Result
         ask(requests::range(read, *stale), settings).map(|Page { page, .. }| page.position)
     };
     let began_ms = now_ms();
-    let by_cluster = position(At::WallMs(*wall_ms))?;
-    let by_age = |wall_ms: u64| -> Result<Option<Index>, Failure> {
-        match position(At::AgeMs(now_ms().saturating_sub(wall_ms))) {
+    let by_cluster = Some(position(At::WallMs(*wall_ms))?);
+    // Times before the history and in the future are ordered before and after all positions.
+    let bound = |at: At| -> Result<Option<Index>, Failure> {
+        match position(at) {
             Err(Failure::Clerk { error: ClerkError::PositionGone { .. }, .. }) => Ok(None),
+            Err(Failure::Clerk {
+                error: ClerkError::Rejected { reason: RejectedReason::NoSuchPosition },
+                ..
+            }) => Ok(Some(Index(u64::MAX))),
             found => found.map(Some),
         }
     };
-    let agrees = match by_age(*wall_ms)? {
-        Some(local) if local == by_cluster => true,
-        Some(local) if by_cluster < local => {
-            // The age in a slow request names a later moment, so allow for the delays so far.
-            let slack_ms = TOLERANCE_MS + now_ms().saturating_sub(began_ms);
-            by_age(wall_ms.saturating_sub(slack_ms))? <= Some(by_cluster)
+    let by_age = |wall_ms: u64| bound(At::AgeMs(now_ms().saturating_sub(wall_ms)));
+    let local = by_age(*wall_ms)?;
+    // The age in a slow request names a later moment, so allow for the delays so far.
+    let slack_ms = TOLERANCE_MS + now_ms().saturating_sub(began_ms);
+    let (earlier_ms, later_ms) =
+        (wall_ms.saturating_sub(slack_ms), wall_ms.saturating_add(slack_ms));
+    // Each clock must reach the other's answer within the slack. One of them does so whenever the
+    // time is close to a change, however far the clocks are apart.
+    let agrees = match by_cluster.cmp(&local) {
+        Ordering::Equal => true,
+        Ordering::Less => {
+            by_age(earlier_ms)? <= by_cluster && local <= bound(At::WallMs(later_ms))?
         }
-        _ => Some(by_cluster) <= by_age(wall_ms.saturating_add(TOLERANCE_MS))?,
+        Ordering::Greater => {
+            by_cluster <= by_age(later_ms)? && bound(At::WallMs(earlier_ms))? <= local
+        }
     };
     if agrees {
         return Ok(());
