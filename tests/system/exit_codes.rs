@@ -306,6 +306,7 @@ fn kvnode_has_distinct_exit_codes_for_usage_data_io_and_configuration_errors() {
         let mut bytes = std::fs::read(&segment).expect("a segment");
         if let Some(at) = bytes.windows(19).position(|window| window == b"value-to-be-damaged") {
             bytes[at] ^= 1;
+            bytes[at + 4096] ^= 1; // the parity, which would rebuild one block
             std::fs::write(&segment, bytes).expect("damaged");
         }
     }

@@ -276,8 +276,8 @@ fn snapshot_file(cluster: &Cluster, number: usize) -> PathBuf {
     })
 }
 
-/// Changes the snapshot of a cluster of one node; returns the exit code and the log of the next
-/// start.
+/// Changes the snapshot of a cluster of one node, and deletes the parity that could rebuild it;
+/// returns the exit code and the log of the next start.
 fn start_with(change: impl Fn(&mut Vec<u8>)) -> (i32, String) {
     let mut cluster = cluster(1, "4KiB");
     put_all(&cluster, 0..60, "v");
@@ -289,6 +289,7 @@ fn start_with(change: impl Fn(&mut Vec<u8>)) -> (i32, String) {
     let mut bytes = std::fs::read(&path).expect("it can be read");
     change(&mut bytes);
     std::fs::write(&path, bytes).expect("it can be written");
+    std::fs::remove_file(cluster.nodes[0].data_dir.join("parity")).expect("it exists");
     cluster.start_node(0);
     let status = cluster.wait_end(0);
     (status.code().expect("it ends by itself"), cluster.log(0))
