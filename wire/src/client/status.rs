@@ -482,7 +482,8 @@ mod tests {
                 1c00000000000000 1d00000000000000 0000 00 0000 # measured, origin, foreign peers
                 00 0100 65 0100 77 01 # service, start error, warnings, lacks admin
                 0100000000000000 feffffffffffffff 0300000000000000 # details
-                01 0400000000000000 0500000000000000 01 00 00"
+                01 0400000000000000 0500000000000000 01 00 00
+                00 00 00 # integrity"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);

@@ -613,8 +613,8 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                         lacks_admin: voter,
                         details: Default::default(),
                         integrity: wire::client::status::LogIntegrity {
-                            contradicted_at: voter.then_some(Index(n[0])),
-                            unverified_after: disk_full.then_some(Index(n[1])),
+                            contradicted_at: voter.then_some(i[0]),
+                            unverified_after: disk_full.then_some(i[1]),
                             cut_wait_ms: formed.then_some(n[2]),
                         },
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
