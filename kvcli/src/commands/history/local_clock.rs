@@ -48,8 +48,8 @@ pub(crate) fn check(request: &TypedRequest<Page>, settings: &Settings) -> Result
     let local = by_age(*wall_ms)?;
     // The age in a slow request names a later moment, so allow for the delays so far.
     let slack_ms = TOLERANCE_MS + now_ms().saturating_sub(began_ms);
-    let (earlier_ms, later_ms) =
-        (wall_ms.saturating_sub(slack_ms), wall_ms.saturating_add(slack_ms));
+    let earlier_ms = wall_ms.saturating_sub(slack_ms);
+    let later_ms = wall_ms.saturating_add(slack_ms);
     // Each clock must reach the other's answer within the slack. One of them does so whenever the
     // time is close to a change, however far the clocks are apart.
     let agrees = match by_cluster.cmp(&local) {
