@@ -12,8 +12,9 @@ use super::reads::ask;
 use crate::command_line::settings::Settings;
 use crate::failure::Failure;
 
-/// The largest difference between this machine's clock and the cluster's that counts as agreement.
-const TOLERANCE_MS: u64 = 2_000;
+/// How far each of the two clocks may be moved to reach the other's answer. Clocks that differ by
+/// more than twice as much never agree on a time that they answer differently.
+const TOLERANCE_MS: u64 = 1_000;
 
 /// Fails if `request` reads keys as of a time, and they were different at that time by this
 /// machine's clock than by the cluster's.
