@@ -49,6 +49,9 @@ pub(super) fn require_lost_majority(survivor: &Survivor) -> Result<(), Failure> 
 }
 
 /// Asks all addresses at once, and returns the nodes that have answered in time.
+///
+/// Each address gets a thread, because looking up and dialling a dead machine blocks, and must not
+/// use up the time of the others. No node runs in this process.
 fn ask_all(addresses: impl Iterator<Item = Address>) -> Result<Vec<Refuser>, Failure> {
     let deadline = Instant::now() + ANSWERS_MAX;
     let (sender, answers) = channel();
