@@ -222,6 +222,7 @@ pub(crate) fn recover(
         coverage.mark("damage is skipped at start");
         repairs.found_in_log(segment, damage);
     }
+    repairs.without_parity = log.without_parity;
     let SegmentHeader { name, size, salt, .. } = promised.segment;
     let file = disk.open(&name.path()).map_err(io_error(name))?;
     let used = log.end;

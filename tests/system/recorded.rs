@@ -1,6 +1,7 @@
 //! Tests that this version reads the data directory, dumps, backup, archive and resume token that
 //! earlier versions have written: see `tests/compat/README.md`.
 
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command};
 
@@ -286,6 +287,42 @@ fn stored_data_of_every_version_is_still_readable() {
         let member = format!("n1={}", node.peer_addr);
         restore_recorded(&version.join("backup"), &node.data_dir, &member).expect_code(0);
         start_and_compare(&mut cluster, &version, &dump);
+    }
+}
+
+#[test]
+fn a_sole_node_whose_log_has_no_parity_soon_survives_damage_to_any_one_block() {
+    const BLOCK_LEN: usize = 4096;
+    let version = Path::new(VERSIONS).join("0.4.0");
+    let mut cluster = recorded_node(&version);
+    let dir = cluster.nodes[0].data_dir.clone();
+    let last_index = || {
+        let mut disk = data::RealDisk::open_read_only(&dir).expect("a directory");
+        let identity = data::read_identity(&mut disk).expect("it is intact").expect("it exists");
+        let found = data::verify(&mut disk, &identity).map_err(|error| error.to_string());
+        found.map(|found| found.entries.last().map_or(found.base.index, |entry| entry.index))
+    };
+    let old_end = last_index().expect("an intact log");
+    act_as_admin(&mut cluster, &version);
+    cluster.start_node(0);
+    wait_until("a snapshot covers the old log", WAIT_MAX, || {
+        let status = cluster.try_status();
+        status.is_ok_and(|status| Some(old_end.0) <= status.number("n1", "snapshot_index"))
+    });
+    run(&cluster, "put new 1");
+    cluster.kill(0);
+
+    let end = last_index();
+    for entry in std::fs::read_dir(dir.join("log")).expect("the log") {
+        let path = entry.expect("an entry").path();
+        let bytes = std::fs::read(&path).expect("a file");
+        let file = std::fs::OpenOptions::new().write(true).open(&path).expect("a file");
+        let blocks = (0..).step_by(BLOCK_LEN).zip(bytes.chunks(BLOCK_LEN));
+        for (offset, block) in blocks.filter(|(_, block)| **block != [0; BLOCK_LEN]) {
+            file.write_all_at(&[0x5a; BLOCK_LEN], offset).expect("a write");
+            assert_eq!(last_index(), end, "{} at {offset}", path.display());
+            file.write_all_at(block, offset).expect("a write");
+        }
     }
 }
 

@@ -92,6 +92,11 @@ impl BatchHeader {
         offset + BATCH_HEADER_LEN + self.body_len as usize + usize::from(self.padding_len)
     }
 
+    /// Returns whether the padding has room for a trailer, as it has from version 0.5.0 on.
+    pub(crate) fn has_trailer(&self) -> bool {
+        BLOCK_LEN <= usize::from(self.padding_len)
+    }
+
     fn encode(&self, location: &BatchLocation) -> [u8; BATCH_HEADER_LEN] {
         let mut bytes = [0; BATCH_HEADER_LEN];
         bytes[TAG_OFFSET..].copy_from_slice(location.salt.tag());

@@ -129,13 +129,13 @@ pub(crate) fn rebuild_trailer(
     let start = block_start(offset);
     let covered = &bytes[start..offset + BATCH_HEADER_LEN + header.body_len as usize];
     let at = start + covered.len().next_multiple_of(BLOCK_LEN);
-    let has_trailer = at + padded_len(covered.len()) == header.end(offset);
     // The first block has the checksum of the body, and so tells this batch from an earlier one.
     let is_own = |trailer: Trailer<'_>| {
         (trailer.start, trailer.len) == (start, covered.len())
             && trailer.has(0, &covered[..parity_len(covered.len())])
     };
-    (has_trailer && !Trailer::decode(&bytes[at..], at, segment).is_some_and(is_own))
+    let is_intact = || Trailer::decode(&bytes[at..], at, segment).is_some_and(is_own);
+    (header.has_trailer() && !is_intact())
         .then(|| Rebuilt { offset: at, blocks: encode(segment, start as u64, &[covered]) })
 }
 

@@ -41,6 +41,8 @@ pub(super) struct LogReader {
     pub(super) skipped: Vec<(SegmentName, String)>,
     /// The blocks that were rebuilt in memory.
     pub(super) rebuilt: Vec<(SegmentName, Rebuilt)>,
+    /// The last segment that has a batch without a trailer.
+    pub(super) without_parity: Option<SegmentName>,
     // The next six fields describe the last segment.
     is_last_missing: bool,
     pub(super) file_len: u64,
@@ -83,6 +85,7 @@ impl LogReader {
             parts: Vec::new(),
             skipped: Vec::new(),
             rebuilt: Vec::new(),
+            without_parity: None,
             is_last_missing,
             file_len: 0,
             end: 0,
@@ -154,7 +157,9 @@ impl LogReader {
             let SegmentBatches { batches, end, bad } = read_batches(bytes, to_usize(from), &header);
             for (offset, batch) in &batches {
                 self.batch(name, *offset, batch, batch_bytes(bytes, *offset, batch));
-                if offset + batch.batch_len() <= self.file_len {
+                if !batch.has_trailer() {
+                    self.without_parity = Some(name);
+                } else if offset + batch.batch_len() <= self.file_len {
                     let rebuilt =
                         trailer::rebuild_trailer(bytes, to_usize(*offset), batch, &header);
                     self.rebuilt.extend(rebuilt.map(|rebuilt| (name, rebuilt)));

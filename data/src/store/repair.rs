@@ -2,7 +2,8 @@
 //!
 //! The small files are written again from memory. A damaged snapshot or segment is made unneeded:
 //! the log moves on to a new segment, the caller takes a snapshot and compacts the log, and the
-//! file is deleted.
+//! file is deleted. A segment without parity is made unneeded in the same way, but stays for the
+//! followers and archivers that may still read it.
 
 use std::io;
 
@@ -41,7 +42,9 @@ pub(crate) struct Repairs {
     damage: Option<String>,
     /// The last damaged segment. The repair deletes it and all earlier ones.
     pub(super) segment: Option<SegmentName>,
-    /// The damaged segment that `segment_step` must stop writing to, if it is the current one.
+    /// The last segment that has a batch without parity, which an earlier version has written.
+    pub(crate) without_parity: Option<SegmentName>,
+    /// The segment that `segment_step` must stop writing to, if it is the current one.
     pub(super) leaving: Option<SegmentName>,
     /// The last entry that could not be read.
     pub(super) entry: Index,
@@ -129,15 +132,23 @@ impl Store {
     /// that.
     pub fn repair_index(&self, covered: Index) -> Index {
         let Some(segment) = self.repairs.segment else { return Index(0) };
-        let end = Index(
-            self.base.index.0
-                + self.places.partition_point(|place| place.segment() <= segment) as u64,
-        );
-        let end = Some(end).filter(|_| segment < self.current.header.name);
-        end.into_iter()
+        self.end_of(segment)
+            .into_iter()
             .chain([self.repairs.entry])
             .find(|index| *index <= covered)
             .unwrap_or_default()
+    }
+
+    /// Returns the index that a snapshot must cover, so that a start needs no segment without
+    /// parity. Returns `None` if there is no such segment, or while the log still grows in one.
+    pub fn end_without_parity(&self) -> Option<Index> {
+        self.end_of(self.repairs.without_parity?)
+    }
+
+    /// Returns the last entry in this segment or an earlier one, or `None` for the current segment.
+    fn end_of(&self, segment: SegmentName) -> Option<Index> {
+        let count = self.places.partition_point(|place| place.segment() <= segment);
+        (segment < self.current.header.name).then_some(Index(self.base.index.0 + count as u64))
     }
 
     /// Allows the files of a damaged log to be deleted before its lost entries have been fetched
@@ -177,10 +188,12 @@ impl Store {
                 })?;
             }
         }
-        self.repairs.leaving = self.repairs.segment; // only now: the next one needs its directory
+        // The log may leave a segment only now, because the next one needs its directory.
+        self.repairs.leaving = self.repairs.segment.max(self.repairs.without_parity);
         if self.repairs.segment.take_if(|segment| *segment < self.oldest).is_some() {
             self.repairs.entry = Index(0);
         }
+        self.repairs.without_parity.take_if(|segment| *segment < self.oldest);
         let Repairs { segment, lacking_copies, set_aside, .. } = &self.repairs;
         let is_pending = segment.is_some()
             || !lacking_copies.is_empty()

@@ -68,7 +68,11 @@ impl SnapshotPolicy<'_> {
             self.space.is_some_and(|space| space.wants_snapshot(self.next_snapshot_len(state)));
         let repairs = self.snapshots.sender.suspects(newest)
             || self.store.is_snapshot_damaged()
-            || newest.index < self.store.repair_index(applied);
+            || newest.index < self.store.repair_index(applied)
+            || self
+                .store
+                .end_without_parity()
+                .is_some_and(|end| newest.index < end && end <= applied);
         is_worth_it && (needs_space || self.has_shrunk(state) || self.is_log_above_limit(state))
             || newest.index <= applied && repairs
     }
