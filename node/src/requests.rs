@@ -101,6 +101,7 @@ impl Node {
             client,
             request_id,
             kind: RequestKind::of(&request),
+            is_keyed: matches!(request, Request::Write { command } if wire::is_keyed_write(command)),
             received_us: self.replica.clock.now_us,
             caller,
             hold,

@@ -123,7 +123,10 @@ impl Requests {
             _ => None,
         };
         self.writes.applied(applied.entry.index, written, |request, reply| match reply {
-            Reply::Busy { reason: BusyReason::Unwanted } => {
+            // Below level 7 an entry lacks the idempotency key, so only the client can repeat it.
+            Reply::Busy { reason: BusyReason::Unwanted }
+                if !request.is_keyed || wire::is_keyed_write(payload(entry)) =>
+            {
                 self.cached.refused(request, as_requested(entry))
             }
             Reply::Written(

@@ -32,6 +32,8 @@ pub(crate) struct RequestId {
     pub(crate) request_id: u64,
     /// The label under which the metrics count the request.
     pub(crate) kind: RequestKind,
+    /// Whether the request is a write with an idempotency key.
+    pub(crate) is_keyed: bool,
     pub(crate) received_us: u64,
     pub(crate) caller: Rc<Caller>,
     /// The request's memory, which counts against its user's quota.
@@ -56,6 +58,7 @@ impl RequestId {
             client: ClientId(client),
             request_id: 9,
             kind: RequestKind::Other,
+            is_keyed: false,
             received_us: 0,
             caller: Rc::default(),
             hold,

@@ -2,7 +2,8 @@
 
 use raft::{Index, Message, Term};
 use wire::{
-    Credentials, LEVEL_0_4, LeaseId, LeaseOp, PeerFrame, Purpose, TokenHash, UserOp, WriteOutcome,
+    Credentials, LEVEL_0_4, LeaseId, LeaseOp, LockOp, PeerFrame, Purpose, TokenHash, UserOp,
+    WriteOutcome,
 };
 
 use super::*;
@@ -160,6 +161,18 @@ fn a_keyed_write_waits_while_the_level_is_raised() {
     assert_eq!(leader.count(None, key("k")), Err(Some(busy)));
     assert_eq!(leader.count(None, key("k")), Ok(1));
     assert_eq!(leader.node.state.idempotency_keys.count(), 1);
+}
+
+#[test]
+fn a_keyed_write_that_a_new_cache_blocks_is_proposed_again_only_with_its_key() {
+    let cache = Op::Lock(LockOp::Cache { prefix: b"count", shared: false, ttl_ms: 60_000 });
+    for (level, is_retried_by_client) in [(LEVEL_0_4, true), (LEVEL_0_5, false)] {
+        let mut leader = Member::leader_up_to(level);
+        leader.send(None, key("cache"), &cache);
+        leader.send(None, key("k"), &COUNT);
+        let busy = Reply::Busy { reason: BusyReason::Unwanted };
+        assert_eq!(leader.commit().contains(&busy), is_retried_by_client, "{level}");
+    }
 }
 
 #[test]
