@@ -338,7 +338,7 @@ impl Server {
             listener @ (CLIENT_LISTENER | PEER_LISTENER | HTTP_LISTENER) => {
                 self.listeners[listener.0].pending = true
             }
-            SIGNALS => self.take_signals(),
+            SIGNALS => self.take_signals(now),
             WAKER => {
                 while let Some(resolved) = self.resolver.take() {
                     self.links.resolved(&resolved.address, resolved.outcome, Instant::now());
@@ -367,14 +367,15 @@ impl Server {
         }
     }
 
-    fn take_signals(&mut self) {
+    fn take_signals(&mut self, now: Instant) {
+        let now_us = self.clock.micros(now);
         while let Some(request) = self.signals.take() {
             match request {
-                // A terminal and a parent process often both send one, so it is no sign of haste.
-                Request::Stop(signal) if self.node.is_stopping() => {
-                    tracing::info!("{signal}: the node is already stopping")
+                Request::Stop(signal) if self.node.begin_stop(now_us) => {
+                    self.signalled = Some(signal)
                 }
-                Request::Stop(signal) => self.signalled = Some(signal),
+                // A terminal and a parent process often both send one, so it is no sign of haste.
+                Request::Stop(signal) => tracing::info!("{signal}: the node is already stopping"),
                 Request::Reload => self.reload(),
                 Request::Unknown(signal) => tracing::warn!("{signal}: ignored"),
             }

@@ -234,9 +234,10 @@ impl Node {
     pub fn timings(&self, to: NodeId, now_us: u64) -> Timings {
         let replica = &self.replica;
         let hello = replica.announcements.heard.get(&to);
-        let takes_log = hello.is_some_and(|hello| wire::LEVEL_0_5 <= hello.level);
+        let takes_reports = hello.is_some_and(|hello| wire::LEVEL_0_5 <= hello.level);
         Timings {
-            log: takes_log.then(|| replica.raft.log_report()),
+            log: takes_reports.then(|| replica.raft.log_report()),
+            stop: self.stop_report().filter(|_| takes_reports),
             ..replica.timing.own(replica.history.own, replica.wall_clock.own_ms(now_us))
         }
     }

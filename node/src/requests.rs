@@ -115,7 +115,7 @@ impl Node {
             // Monitoring must work on an overloaded or excluded node, too.
             Request::Status | Request::Members => self.serve(id, request),
             _ if let Some(refusal) = self.refusal(&request, has_quota) => Some((id, refusal)),
-            _ if self.turns_away(client) => Some((id, self.not_leader())),
+            _ if self.turns_away(client, id.caller.via) => Some((id, self.not_leader())),
             Request::Write { command } if self.must_queue(&id) => {
                 // A follower limits by itself what it forwards.
                 if id.caller.via.is_none() {

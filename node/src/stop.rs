@@ -1,11 +1,15 @@
 //! A planned stop. The node first hands over its leadership and finishes a repair, while it serves
 //! as usual. Then it *drains*: it sends new requests to other nodes, and waits for the outcome of
-//! the writes that it has taken. docs/design/clients.md explains the steps.
+//! the writes that it has taken. Last, it waits for the peers that drain at the same time.
+//! docs/design/clients.md explains the steps.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
+
+use raft::NodeId;
+use wire::peer::StopReport;
 
 use crate::limits::{STOP_ELECTIONS_MAX, STOP_REPAIR_SNAPSHOTS_MAX, STOP_US_MAX, STOP_US_MIN};
 use crate::node::Node;
@@ -18,9 +22,11 @@ pub enum StopStatus {
     Repairing,
     /// The node waits until another voter leads.
     HandingOver,
-    /// The node waits for the outcome of writes.
+    /// The node waits for the outcome of writes, or for its clients.
     Draining,
-    /// No write is pending, so the node may exit once its clients have their replies.
+    /// The node has answered its clients, but other stopping nodes may need it to answer theirs.
+    AwaitingPeers,
+    /// Nobody needs the node any more, so it may exit.
     Drained,
     /// The node has waited long enough, or has no leader to wait for, and must exit.
     TimedOut,
@@ -28,6 +34,8 @@ pub enum StopStatus {
 
 /// The progress of a planned stop.
 pub(crate) struct Stop {
+    began_us: u64,
+    status: StopStatus,
     /// The time from which the limit of the stop counts: its beginning, or the end of a repair.
     since_us: u64,
     /// The time until which this node tries to hand over, or `None` if it has not led during the
@@ -39,20 +47,38 @@ pub(crate) struct Stop {
     served: Option<BTreeSet<ClientId>>,
 }
 
-impl Node {
-    /// Begins or continues a planned stop. Call it after each turn, until the status allows or
-    /// requires an exit.
-    ///
-    /// Once the node drains, it serves new requests only from the clients in `served`, which may
-    /// have sent them before the stop.
-    pub fn advance_stop(&mut self, served: BTreeSet<ClientId>) -> StopStatus {
-        let mut stop = self.stop.take().unwrap_or(Stop {
-            since_us: self.replica.clock.now_us,
+impl Stop {
+    fn new(now_us: u64) -> Stop {
+        Stop {
+            began_us: now_us,
+            status: StopStatus::HandingOver,
+            since_us: now_us,
             hand_over_until_us: None,
             snapshots_before_repair: None,
             served: None,
-        });
-        let status = self.stop_status(&mut stop);
+        }
+    }
+}
+
+impl Node {
+    /// Notes a request to stop at the time `now_us`, so that the next pongs report it. Returns false
+    /// if the node is already stopping.
+    pub fn begin_stop(&mut self, now_us: u64) -> bool {
+        let is_new = self.stop.is_none();
+        self.stop.get_or_insert(Stop::new(now_us));
+        is_new
+    }
+
+    /// Continues a planned stop, or begins one. Call it after each turn, until the status allows or
+    /// requires an exit.
+    ///
+    /// Once the node drains, it serves new requests only from the clients in `served`, which may
+    /// have sent them before the stop. `awaits_clients` says whether a request or a reply of theirs
+    /// is still under way outside the node.
+    pub fn advance_stop(&mut self, served: BTreeSet<ClientId>, awaits_clients: bool) -> StopStatus {
+        let mut stop = self.stop.take().unwrap_or(Stop::new(self.replica.clock.now_us));
+        let status = self.stop_status(&mut stop, awaits_clients);
+        stop.status = status;
         let drains = !matches!(status, StopStatus::Repairing | StopStatus::HandingOver);
         if drains || stop.served.is_some() {
             stop.served = Some(served);
@@ -67,6 +93,7 @@ impl Node {
     pub fn abandon_writes(&mut self) {
         if let Some(stop) = &mut self.stop {
             stop.served = Some(BTreeSet::new());
+            stop.status = StopStatus::Drained;
         }
         let not_leader = self.not_leader();
         self.requests.abandon_writes(&not_leader);
@@ -77,13 +104,31 @@ impl Node {
         self.stop.is_some()
     }
 
-    /// Returns whether this node drains, and sends the new requests of this client elsewhere.
-    pub(crate) fn turns_away(&self, client: ClientId) -> bool {
-        let served = self.stop.as_ref().and_then(|stop| stop.served.as_ref());
-        served.is_some_and(|served| !served.contains(&client))
+    /// Returns what this node's pongs say about its stop, or `None` if none has begun.
+    pub(crate) fn stop_report(&self) -> Option<StopReport> {
+        self.stop.as_ref().map(|stop| match stop.status {
+            StopStatus::Repairing | StopStatus::HandingOver | StopStatus::Draining => {
+                StopReport::Busy
+            }
+            StopStatus::AwaitingPeers | StopStatus::Drained | StopStatus::TimedOut => {
+                StopReport::Done
+            }
+        })
     }
 
-    fn stop_status(&mut self, stop: &mut Stop) -> StopStatus {
+    /// Returns whether this node drains, and sends a new request of this client elsewhere. `via` is
+    /// the follower that has forwarded the request. One that stops, too, is served, because it has
+    /// only a few requests left, and no other leader may follow.
+    pub(crate) fn turns_away(&self, client: ClientId, via: Option<NodeId>) -> bool {
+        let Some(Stop { served: Some(served), status, .. }) = &self.stop else { return false };
+        let is_over = matches!(status, StopStatus::Drained | StopStatus::TimedOut);
+        match via {
+            Some(follower) => is_over || !self.replica.is_peer_stopping(follower),
+            None => !served.contains(&client),
+        }
+    }
+
+    fn stop_status(&mut self, stop: &mut Stop, awaits_clients: bool) -> StopStatus {
         let now_us = self.replica.clock.now_us;
         let limit_us =
             (STOP_ELECTIONS_MAX * self.replica.election_us()).clamp(STOP_US_MIN, STOP_US_MAX);
@@ -97,8 +142,10 @@ impl Node {
             StopStatus::HandingOver
         } else if self.leader().is_none() && self.is_cut_off() {
             StopStatus::TimedOut
-        } else if self.requests.has_pending_writes() {
+        } else if awaits_clients || self.requests.has_pending_writes() {
             StopStatus::Draining
+        } else if self.replica.may_peer_be_draining(stop.began_us) {
+            StopStatus::AwaitingPeers
         } else {
             StopStatus::Drained
         }
@@ -115,11 +162,12 @@ impl Node {
         if stop.hand_over_until_us.is_none_or(|until_us| until_us <= now_us) {
             return false;
         }
+        let successor = self.raft().successor().filter(|to| !self.replica.is_peer_stopping(*to));
         let raft = &mut self.replica.raft;
         // Until there is a next leader, followers may still forward writes to this node.
         raft.leader().is_none()
             || raft.transferring_to().is_some()
-            || raft.transfer_leadership(None).is_ok()
+            || successor.is_some() && raft.transfer_leadership(successor).is_ok()
     }
 
     /// Hurries a repair, and returns whether to wait for it. A disk that damages one snapshot after

@@ -126,6 +126,18 @@ encoded! {
         /// Where the node's log ends, for a peer that has cut off the end of its own. It is left
         /// out for a peer whose program supports less than level 7.
         pub log: Option<LogReport> as Trailing<Option<LogReport>>,
+        /// How far the node's planned stop has come. It is left out while there is none, and
+        /// whenever `log` is.
+        pub stop: Option<StopReport> as Trailing<Option<StopReport>>,
+    }
+
+    /// What a stopping node tells its peers, so that nodes that stop together wait for each other.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum StopReport {
+        /// The node still has requests to answer.
+        Busy = 1,
+        /// The node needs its peers no more.
+        Done = 2,
     }
 
     extern struct LogReport {
@@ -741,6 +753,7 @@ mod tests {
             history_budget: None,
             wall_ms: 4,
             log: None,
+            stop: None,
         };
         encode_pong(timings, &mut pong);
         encode_progress(&mut progress);

@@ -42,8 +42,8 @@ impl Server {
         Ok(())
     }
 
-    /// Runs turns until the node and its clients have nothing left to wait for, or the stop times
-    /// out.
+    /// Runs turns until the node, its clients and its stopping peers have nothing left to wait for,
+    /// or the stop times out.
     fn drain(&mut self, events: &mut Events) -> Result<(), Failure> {
         let mut extension = StopExtension::default();
         let mut dismissed = Dismissed::new();
@@ -55,16 +55,16 @@ impl Server {
                 self.close_listeners(now);
                 self.dismiss_clients(&mut dismissed);
             }
-            match self.node.advance_stop(self.served_clients(&dismissed)) {
+            let awaits_clients = !self.is_draining || self.awaits_clients(now);
+            match self.node.advance_stop(self.served_clients(&dismissed), awaits_clients) {
                 StopStatus::Repairing => extension.renew(now),
                 StopStatus::HandingOver => {}
                 _ if !self.is_draining => {
                     self.is_draining = true;
                     continue;
                 }
-                StopStatus::Drained if !self.awaits_clients(now) => return Ok(()),
-                StopStatus::Draining | StopStatus::Drained => {}
-                StopStatus::TimedOut => return Ok(()),
+                StopStatus::Draining | StopStatus::AwaitingPeers => {}
+                StopStatus::Drained | StopStatus::TimedOut => return Ok(()),
             }
             self.turn(events)?;
         }

@@ -38,6 +38,7 @@ impl Succession {
 /// The reasons against a member as the leader, apart from its speed. The first field weighs most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Drawbacks {
+    is_stopping: bool,
     /// The memory that the member lacks for the data and the next writes.
     lacking_bytes: u64,
     avoids_leading: bool,
@@ -168,6 +169,7 @@ impl Replica {
         let needed_bytes = (data_bytes + 2 * PROPOSED_BYTES_MAX as u64) * 5 / 4;
         let lacking_bytes = needed_bytes.saturating_sub(self.max_data_bytes(member));
         Drawbacks {
+            is_stopping: self.is_peer_stopping(member),
             lacking_bytes: if self.has_less_memory(member) { lacking_bytes } else { 0 },
             avoids_leading: self.avoids_leading(member),
         }

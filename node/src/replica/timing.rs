@@ -11,7 +11,7 @@ use raft::NodeId;
 use wire::HistoryBudget;
 use wire::client::status::{Measured, RoundTrip};
 use wire::limits::TIMEOUT_FACTOR;
-use wire::peer::Timings;
+use wire::peer::{StopReport, Timings};
 
 use super::Replica;
 use super::samples::{Estimate, Samples};
@@ -45,6 +45,8 @@ struct Peer {
     /// The estimate from `round_trips`, as of the peer's last pong.
     round_trip: Estimate,
     timings: Timings,
+    /// The time of the peer's last pong.
+    ponged_us: u64,
     /// The ticks since the peer's last pong, not counting pauses of this node.
     silent_ticks: u32,
     /// Whether the peer's process has exited since its last pong.
@@ -122,6 +124,7 @@ impl Timing {
         peer.round_trips.add(took_us.saturating_sub(waited_us), now_us);
         peer.round_trip = peer.round_trips.estimate(now_us);
         peer.timings = timings;
+        peer.ponged_us = now_us;
         peer.silent_ticks = 0;
         peer.has_ended = false;
         peer.pongs_since_stall = peer.pongs_since_stall.saturating_add(1);
@@ -150,6 +153,7 @@ impl Timing {
             history_budget,
             wall_ms,
             log: None,
+            stop: None,
         }
     }
 }
@@ -215,6 +219,19 @@ impl Replica {
             self.raft.leader().is_some_and(|leader| self.timing.may_share_stall(leader));
         self.raft.set_sudden_timeout(if is_shared { timeout_ticks(stall_us, tick_us) } else { 0 });
         self.log_timeout();
+    }
+
+    /// Returns whether a peer's last pong has said that it is stopping.
+    pub(crate) fn is_peer_stopping(&self, peer: NodeId) -> bool {
+        self.timing.peers.get(&peer).is_some_and(|peer| peer.timings.stop.is_some())
+    }
+
+    /// Returns whether a running peer may be stopping and still have requests to answer. That is
+    /// assumed of one that has sent no pong after `since_us`.
+    pub(crate) fn may_peer_be_draining(&self, since_us: u64) -> bool {
+        let mut running = self.timing.peers.values().filter(|peer| self.answers(peer));
+        running
+            .any(|peer| peer.ponged_us <= since_us || peer.timings.stop == Some(StopReport::Busy))
     }
 
     /// Whether a peer has sent a pong lately. It stops counting well before its timeout, so that

@@ -1,6 +1,9 @@
 //! Tests of a planned stop, with one node whose peers the test plays.
 
-use raft::{AppendOutcome, Index, Message, NodeId, Term};
+use std::time::Duration;
+
+use raft::{AppendOutcome, Index, Message, Term};
+use wire::peer::Timings;
 use wire::{
     ClaimState, Credentials, LockOp, NewLease, Op, PeerFrame, Purpose, Query, Reply, Request,
     SessionId, WriteId,
@@ -97,7 +100,7 @@ fn follower() -> Member {
 }
 
 fn advance(member: &mut Member) -> StopStatus {
-    member.node.advance_stop(BTreeSet::new())
+    member.node.advance_stop(BTreeSet::new(), false)
 }
 
 fn pass(member: &mut Member, time_us: u64) {
@@ -126,7 +129,7 @@ fn a_stopping_follower_waits_for_the_reply_to_a_forwarded_write() {
 #[test]
 fn a_draining_node_serves_only_the_clients_that_may_have_sent_before_the_stop() {
     let mut follower = follower();
-    follower.node.advance_stop([ClientId(1)].into());
+    follower.node.advance_stop([ClientId(1)].into(), false);
     assert_eq!(write(&mut follower, 1, &Op::delete(b"k")).forwarded.len(), 1);
     let late = write(&mut follower, 2, &Op::delete(b"k"));
     assert!(late.forwarded.is_empty());
@@ -146,6 +149,46 @@ fn a_leader_that_cannot_hand_over_finishes_forwarded_writes_and_takes_no_new_one
     assert!(matches!(forward(&mut leader, 2)[..], [Reply::NotLeader { .. }]));
     assert!(matches!(commit(&mut leader).replies[..], [Reply::Written(_)]));
     assert_eq!(advance(&mut leader), StopStatus::Drained);
+}
+
+/// Lets both peers send a pong that says `stop`.
+fn hear_stop(member: &mut Member, stop: Option<StopReport>) {
+    pass(member, 1);
+    for peer in [PEER, NodeId(3)] {
+        member.node.ponged(
+            peer,
+            Duration::ZERO,
+            Timings { stop, ..Timings::default() },
+            member.now_us,
+        );
+    }
+}
+
+#[test]
+fn a_drained_node_stays_until_its_peers_have_said_that_they_are_not_draining() {
+    for last_report in [None, Some(StopReport::Done)] {
+        let mut follower = follower();
+        hear_stop(&mut follower, None);
+        assert_eq!(follower.node.advance_stop(BTreeSet::new(), true), StopStatus::Draining);
+        assert_eq!(follower.node.timings(PEER, 0).stop, Some(StopReport::Busy));
+        assert_eq!(advance(&mut follower), StopStatus::AwaitingPeers);
+        assert_eq!(follower.node.timings(PEER, 0).stop, Some(StopReport::Done));
+        hear_stop(&mut follower, Some(StopReport::Busy));
+        assert_eq!(advance(&mut follower), StopStatus::AwaitingPeers);
+        hear_stop(&mut follower, last_report);
+        assert_eq!(advance(&mut follower), StopStatus::Drained);
+    }
+}
+
+#[test]
+fn a_stopping_leader_keeps_leading_and_serves_its_followers_if_they_all_stop_too() {
+    let mut leader = leader();
+    hear_stop(&mut leader, Some(StopReport::Busy));
+    assert_eq!(advance(&mut leader), StopStatus::AwaitingPeers);
+    let command = &command(1, &Op::delete(b"k"));
+    leader.node.forwarded(PEER, 1, Credentials::default(), Request::Write { command });
+    assert_eq!(drive(&mut leader).replies, []);
+    assert!(matches!(commit(&mut leader).replies[..], [Reply::Written(_)]));
 }
 
 #[test]

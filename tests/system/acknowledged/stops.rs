@@ -97,6 +97,22 @@ fn a_stopping_leader_follower_or_sole_node_runs_and_answers_all_pipelined_http_w
 }
 
 #[test]
+fn nodes_that_all_stop_at_once_run_and_answer_the_writes_of_any_one_of_them() {
+    const PIPELINED: usize = 50;
+    for writes_to_leader in [true, false] {
+        let mut cluster = start(3);
+        let number = if writes_to_leader { cluster.leader() } else { cluster.follower() };
+        (0..3).for_each(|number| cluster.pause(number));
+        let stream = send(&cluster, number, &INCR.repeat(PIPELINED));
+        (0..3).for_each(|number| cluster.signal(number, Signal::SIGTERM));
+        (0..3).for_each(|number| cluster.resume(number));
+        let text = responses(stream);
+        assert_eq!(text.matches("HTTP/1.1 200 ").count(), PIPELINED, "{text}");
+        assert!((0..3).all(|number| cluster.wait_end(number).success()));
+    }
+}
+
+#[test]
 fn a_stopping_node_runs_and_answers_the_writes_in_a_tls_connection() {
     const PIPELINED: usize = 20;
     let mut secure = crate::tls::Secure::prepare(1);

@@ -942,6 +942,7 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = PeerFrame<'static>> {
                 history_budget: Some(Default::default()),
                 wall_ms: 7,
                 log: (commit_ms % 2 == 0).then(Default::default),
+                stop: (commit_ms % 4 == 0).then_some(wire::peer::StopReport::Busy),
             }
         }),
         Just(PeerFrame::Progress),

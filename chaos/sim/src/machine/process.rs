@@ -238,8 +238,11 @@ pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u6
     };
     let is_over = !is_paused
         && !host.syncing
-        && match running.advance_stop(BTreeSet::new()) {
-            StopStatus::Repairing | StopStatus::HandingOver | StopStatus::Draining => false,
+        && match running.advance_stop(BTreeSet::new(), false) {
+            StopStatus::Repairing
+            | StopStatus::HandingOver
+            | StopStatus::Draining
+            | StopStatus::AwaitingPeers => false,
             StopStatus::Drained | StopStatus::TimedOut => {
                 running.abandon_writes();
                 !running.has_work()
