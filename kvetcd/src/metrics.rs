@@ -40,13 +40,20 @@ pub(crate) struct CallTimer {
     gateway: Arc<Gateway>,
     /// The method that was called, or `None` if the path names no gRPC method.
     name: Option<MethodName>,
-    start: Instant,
+    /// When the call began, plus the time that it has paused.
+    start: Mutex<Instant>,
     code: OnceLock<Code>,
 }
 
 impl CallTimer {
     pub(crate) fn start(gateway: Arc<Gateway>, name: Option<MethodName>) -> Arc<CallTimer> {
-        Arc::new(CallTimer { gateway, name, start: Instant::now(), code: OnceLock::new() })
+        Arc::new(CallTimer { gateway, name, start: Instant::now().into(), code: OnceLock::new() })
+    }
+
+    /// Sleeps for `time`, which does not count towards the duration of the call.
+    pub(crate) async fn pause(&self, time: Duration) {
+        *self.start.lock() += time;
+        tokio::time::sleep(time).await;
     }
 
     pub(crate) fn finish<T>(&self, result: &Result<T, Status>) {
@@ -57,7 +64,7 @@ impl CallTimer {
 impl Drop for CallTimer {
     fn drop(&mut self) {
         let code = self.code.take().unwrap_or(Code::Cancelled);
-        self.gateway.metrics.count_call(self.name, code, self.start.elapsed());
+        self.gateway.metrics.count_call(self.name, code, self.start.get_mut().elapsed());
     }
 }
 

@@ -1,7 +1,9 @@
 //! Accepts connections, and serves HTTP/1 and HTTP/2 on each. One thread runs all of them.
 
+mod authority; // lets gRPC's C core name several addresses
 mod certificates; // TLS, from files that may change
 mod exchange; // the messages of one call, as gRPC or JSON
+mod probes; // /health, /livez and /readyz
 mod requests; // frames, gzip and JSON
 mod routes; // which path does what
 mod unread; // the memory of frames that no call has read yet

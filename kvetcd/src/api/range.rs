@@ -4,7 +4,7 @@
 use clerk::internal::{Page, requests};
 use clerk::{At, KeyRecord, RangePage, RangeRead};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use wire::{HistoryOp, Op};
 
 use super::{Messages, counts, keys_of};
@@ -15,6 +15,7 @@ use crate::messages::{
     CompactionRequest, HeaderResponse, KeyValue, RangeRequest, RangeResponse, RangeStreamResponse,
     SortOrder, SortTarget,
 };
+use crate::metrics::CallTimer;
 use crate::users::{Caller, User};
 
 /// Handles `Range`, which reads a range of keys.
@@ -295,8 +296,13 @@ pub(super) fn response(request: &RangeRequest, page: RangePage) -> RangeResponse
 /// Handles etcd's `Compact` call, which drops the history before a revision.
 ///
 /// In etcd, a compaction does not cancel watchers that keep up. Gateways poll for events, so this
-/// first waits to give them time to fetch the events up to that revision.
-pub(crate) async fn compact(user: &User, request: CompactionRequest) -> Result<HeaderResponse> {
+/// first waits to give them time to fetch the events up to that revision. `timer` leaves
+/// that wait out, because etcd's alert for slow requests would take it for a fault.
+pub(crate) async fn compact(
+    user: &User,
+    request: CompactionRequest,
+    timer: &CallTimer,
+) -> Result<HeaderResponse> {
     let position = u64::try_from(request.revision).map_err(|_| Error::Compacted(0))?;
     let began = Instant::now();
     // The log may be further. A compaction up to there would end reads at the present revision.
@@ -304,7 +310,7 @@ pub(crate) async fn compact(user: &User, request: CompactionRequest) -> Result<H
     if revision < position {
         return Err(Error::FutureRevision);
     }
-    sleep(COMPACTION_DELAY + COMPACTION_DELAY_READS * began.elapsed()).await;
+    timer.pause(COMPACTION_DELAY + COMPACTION_DELAY_READS * began.elapsed()).await;
     match user.apply(Op::History(HistoryOp::Compact { position, keep_changes: true })).await {
         // Until the first compaction, one at 0 succeeds.
         Ok(_) | Err(Error::Compacted(0)) => {

@@ -97,7 +97,7 @@ impl Exchange<'_> {
             Ok(request.map(|request| (request, requests)))
         });
         let running = Some((handle(requests.boxed()), caller.clone(), call, timer.clone()));
-        let frames = stream::unfold(running, move |running| async move {
+        let steps = stream::unfold(running, move |running| async move {
             let (mut responses, caller, call, timer) = running?;
             let next = tokio::select! {
                 biased;
@@ -107,19 +107,28 @@ impl Exchange<'_> {
             };
             let frames = |mut response: R| frames_of(&mut response, format, &caller, call.clone());
             Some(match next.and_then(|next| next.map(frames).transpose()) {
-                Ok(Some(frames)) => (frames, Some((responses, caller, call, timer))),
+                Ok(Some(frames)) => {
+                    ((StatusCode::OK, frames), Some((responses, caller, call, timer)))
+                }
                 end => {
                     let end = end.map(drop).map_err(|error| caller.explain(error).into());
                     timer.finish(&end);
-                    (last_frame(end, format), None)
+                    let code = end.as_ref().err().map(Status::code);
+                    ((code.map_or(StatusCode::OK, http_status), last_frame(end, format)), None)
                 }
             })
         });
-        let frames = frames.flat_map(stream::iter);
-        Ok(match format {
-            Format::Grpc => streamed(GRPC, joined(frames)),
-            Format::Json => streamed(JSON, frames),
-        })
+        let frames = |(_, frames): (StatusCode, Frames)| stream::iter(frames);
+        if format == Format::Grpc {
+            return Ok(streamed(GRPC, joined(steps.flat_map(frames))));
+        }
+        // As in etcd, a stream that fails before its first message has the status of its error.
+        // Patroni would take a failed renewal with status 200 for the end of its lease.
+        let (first, later) = Box::pin(steps).into_future().await;
+        let status = first.as_ref().map_or(StatusCode::OK, |(status, _)| *status);
+        let mut response = streamed(JSON, stream::iter(first).chain(later).flat_map(frames));
+        *response.status_mut() = status;
+        Ok(response)
     }
 }
 

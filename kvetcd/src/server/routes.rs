@@ -7,12 +7,11 @@ use futures_util::FutureExt as _;
 use hyper::body::{Bytes, Incoming};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode, Version};
-use serde_json::json;
 use tonic::{Code, Status};
 
 use super::exchange::{Exchange, GRPC, JSON, Response, admit, failure, holding, whole_response};
 use super::requests::Requests;
-use super::{Connection, Server, unread};
+use super::{Connection, Server, probes, unread};
 use crate::api::{Messages, cluster, election, lease, range, snapshot, txn, watch};
 use crate::errors::{Error, Result};
 use crate::gateway::WithoutLeader;
@@ -265,7 +264,7 @@ async fn call(
         M::Put => call.unary(|request| txn::put(caller, request)).boxed(),
         M::DeleteRange => call.unary(|request| txn::delete(caller, request)).boxed(),
         M::Txn => call.unary(|request| txn::txn(caller, request)).boxed(),
-        M::Compact => call.unary(|request| range::compact(caller, request)).boxed(),
+        M::Compact => call.unary(|request| range::compact(caller, request, timer)).boxed(),
         M::Watch => call.streaming(|all| watch::watch(caller.clone(), all)).boxed(),
         M::LeaseGrant => call.unary(|request| lease::grant(caller, request)).boxed(),
         M::LeaseRevoke => call.unary(|request| lease::revoke(caller, request)).boxed(),
@@ -341,9 +340,10 @@ async fn page(
     Connection { server, open_memory, .. }: &Connection,
     head: &Parts,
 ) -> Result<Response> {
-    let own = &server.users.own;
     let _memory = admit(open_memory)?;
-    let has = |option| head.uri.query().unwrap_or_default().split('&').any(|one| one == option);
+    if let Some(response) = probes::probe(&server.users.own, &head.uri).await {
+        return Ok(response);
+    }
     let ok = |content_type, text: String| {
         let memory = open_memory.charge(text.len());
         whole_response(StatusCode::OK, content_type, holding(text.into(), memory))
@@ -353,21 +353,6 @@ async fn page(
             let server = &server.gateway.options.etcd_version;
             let (minor, _) = server.rsplit_once('.').unwrap_or_default();
             ok(JSON, format!(r#"{{"etcdserver":"{server}","etcdcluster":"{minor}.0"}}"#))
-        }
-        "/livez" | "/livez/serializable_read" => ok("text/plain", "ok\n".into()),
-        "/readyz" | "/readyz/linearizable_read" => {
-            let stale = false;
-            cluster::check_read(own, stale).await.map(|()| ok("text/plain", "ok\n".into()))?
-        }
-        "/health" => {
-            let is_full = cluster::has_alarm(&server.gateway) && !has("exclude=NOSPACE");
-            let reason = match cluster::check_read(own, has("serializable=true")).await {
-                Ok(()) if is_full => "ALARM NOSPACE".to_owned(),
-                Ok(()) => return Ok(ok(JSON, r#"{"health":"true","reason":""}"#.into())),
-                Err(error) => Status::from(error).message().to_owned(),
-            };
-            let text = json!({ "health": "false", "reason": reason }).to_string();
-            whole_response(StatusCode::SERVICE_UNAVAILABLE, JSON, text)
         }
         "/metrics" => {
             ok("application/openmetrics-text; version=1.0.0; charset=utf-8", metrics(server))

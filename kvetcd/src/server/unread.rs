@@ -26,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tonic::Code;
 
+use super::authority::AuthorityMask;
 use super::exchange::holding;
 use crate::api::Messages;
 use crate::errors::{Error, Result};
@@ -140,7 +141,7 @@ impl Unread {
     /// Wraps `socket` so that it is read only in bursts of `READ_BURST_LEN` bytes, and not at all
     /// while this connection is paused.
     pub(super) fn limit<S>(self: &Arc<Unread>, socket: S) -> Limited<S> {
-        Limited { socket, unread: self.clone() }
+        Limited { socket, unread: self.clone(), mask: AuthorityMask::default() }
     }
 
     /// Runs `serving`, the future that serves the connection, and lets it read another
@@ -171,10 +172,11 @@ fn charge(connection: &Arc<Account>, call: impl Hash, bytes: usize) -> Result<Sh
 }
 
 /// A socket whose reads yield after each burst of `READ_BURST_LEN` bytes, and wait while the
-/// connection is paused. Writes are not limited.
+/// connection is paused. Writes are not limited. What it reads has passed an `AuthorityMask`.
 pub(super) struct Limited<S> {
     socket: S,
     unread: Arc<Unread>,
+    mask: AuthorityMask,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
@@ -196,6 +198,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
         // The last read may exceed the burst by the length of the caller's buffer.
         let len_before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+        self.mask.apply(&mut buffer.filled_mut()[len_before..]);
         let len = buffer.filled().len() - len_before;
         self.unread.burst_left.store(left.saturating_sub(len), Relaxed);
         Poll::Ready(Ok(()))

@@ -178,3 +178,41 @@ fn options_set_the_transaction_limit_request_size_and_reported_version() {
     let versions = json!({"etcdserver": "3.5.9", "etcdcluster": "3.5.0"});
     assert_eq!(gateway.call("/version", json!({})).unwrap(), versions);
 }
+
+/// Sends the frames of gRPC's C core, whose `:authority` is its list of addresses.
+#[test]
+fn a_call_is_served_although_its_authority_lists_several_addresses() {
+    use std::io::{Read as _, Write as _};
+
+    let (cluster, gateway) = start("");
+    let mut fields = Vec::new();
+    for text in [
+        [":path", "/etcdserverpb.KV/Put"],
+        [":authority", "127.0.0.1:2379%2C127.0.0.1:2479"],
+        [":method", "POST"],
+        [":scheme", "http"],
+        ["content-type", "application/grpc"],
+    ] {
+        fields.push(0x40);
+        for text in text {
+            fields.push(text.len().try_into().unwrap());
+            fields.extend(text.bytes());
+        }
+    }
+    let put = b"\0\0\0\0\x06\x0a\x01k\x12\x01v";
+    let mut socket = gateway.connect();
+    socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    // HEADERS with END_HEADERS, and DATA with END_STREAM.
+    for (kind, flags, payload) in [(1, 4, &fields[..]), (0, 1, put)] {
+        let head = [0, 0, payload.len().try_into().unwrap(), kind, flags, 0, 0, 0, 1];
+        socket.write_all(&[&head, payload].concat()).unwrap();
+    }
+    // The first frame of the stream is the head of its response, or else its reset.
+    let mut head = [0; 9];
+    while head[8] != 1 {
+        socket.read_exact(&mut head).unwrap();
+        socket.read_exact(&mut vec![0; head[2].into()]).unwrap();
+    }
+    assert_eq!(head[3], 1);
+    cluster.kvcli(["get", "k"]).expect_code(0);
+}

@@ -241,8 +241,15 @@ impl Call {
         }
     }
 
+    /// Returns the status of the response, of which nothing may have been read yet.
+    pub(crate) fn status(&mut self) -> u16 {
+        let mut start = [0; "HTTP/1.1 200".len()];
+        self.socket.read_exact(&mut start).unwrap();
+        String::from_utf8_lossy(&start["HTTP/1.1 ".len()..]).parse().unwrap()
+    }
+
     /// Returns the whole body, or its next chunk.
-    fn text(&mut self) -> String {
+    pub(crate) fn text(&mut self) -> String {
         let mut lines = self.socket.by_ref().lines().map_while(Result::ok);
         let mut len = None;
         if !std::mem::replace(&mut self.has_head, true) {
