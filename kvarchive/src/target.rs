@@ -7,6 +7,7 @@ use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cli::{NewFile, PostponedSignals, UNFINISHED};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use itertools::Itertools as _;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
@@ -66,6 +67,7 @@ impl Target {
         let upload_store = open(UPLOAD_TIMEOUT_MAX)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
+            .on_thread_start(PostponedSignals::leave_to_other_threads)
             .enable_all()
             .build()
             .map_err(|error| Exit::Local.with_message(format!("cannot start a thread: {error}")))?;
@@ -151,8 +153,15 @@ impl Target {
         object: Object,
         bytes: &PutPayload,
     ) -> Result<(), Failure> {
+        if let Some(directory) = &self.directory {
+            let path = directory.join(object.path(cluster));
+            return write_file(&path, bytes).map_err(|error| {
+                let why = format!("{}: {error}", path.display());
+                Exit::Target.with_message(format!("cannot write to {}: {why}", self.shown))
+            });
+        }
         let path = object.path(cluster).into();
-        let mut timeout = if self.directory.is_some() { Duration::MAX } else { BUCKET_TIMEOUT };
+        let mut timeout = BUCKET_TIMEOUT;
         loop {
             let upload = self.upload_store.put(&path, bytes.clone());
             match self.runtime.block_on(async { tokio::time::timeout(timeout, upload).await }) {
@@ -202,14 +211,16 @@ impl Target {
     }
 
     /// Removes the temporary files that killed archivers have left in a directory, as far as it
-    /// can. `object_store` names them `NAME#NUMBER`, and neither lists nor deletes them.
+    /// can. Only file systems such as NFS have any, and the archives of 0.4.0, as `NAME#NUMBER`.
     pub(crate) fn remove_abandoned_uploads(&self, cluster: Cluster) {
         let Some(directory) = &self.directory else { return };
         let folders = ["base", "log"].map(|kind| directory.join(format!("{cluster}/{kind}")));
         for file in folders.iter().flat_map(std::fs::read_dir).flatten().flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
             let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
-            if (name.contains(".gz#") || name.contains(".age#")) && Some(ABANDONED_AFTER) < age() {
+            let is_temporary =
+                name.ends_with(UNFINISHED) || name.contains(".gz#") || name.contains(".age#");
+            if is_temporary && Some(ABANDONED_AFTER) < age() {
                 let _ = std::fs::remove_file(file.path());
             }
         }
@@ -225,6 +236,17 @@ impl Target {
         let why = if self.directory.is_none() { explain_s3(&why) } else { why };
         Exit::Target.with_message(format!("cannot {doing} {}: {why}", self.shown))
     }
+}
+
+/// Writes an object to a directory, and creates its folders. `object_store` would leave a part of
+/// the file behind if the process were killed.
+fn write_file(path: &FilePath, bytes: &PutPayload) -> std::io::Result<()> {
+    let missing = Vec::from_iter(path.ancestors().skip(1).take_while(|folder| !folder.exists()));
+    for folder in missing.into_iter().rev() {
+        std::fs::create_dir_all(folder)?;
+        std::fs::File::open(folder.join(".."))?.sync_all()?;
+    }
+    NewFile::replace(path, &bytes.iter().map(|part| &part[..]).collect_vec().concat(), 0o666)
 }
 
 /// Shortens the long message of a failed request to a bucket, and says what to check.

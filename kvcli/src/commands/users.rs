@@ -10,12 +10,12 @@ use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use clerk::internal::{Identity, requests};
 use clerk::{AccessToken, ClerkError};
-use cli::escape;
 use cli::words::quote;
+use cli::{UnnamedFile, escape};
 use data_encoding::HEXLOWER;
 use documents::text_or_base64;
 use serde::Serialize;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempPath};
 use wire::limits::NAME_LEN_MAX;
 use wire::{Grant, Op, Role, User, UserError, UserOp, WriteOutcome};
 
@@ -276,10 +276,10 @@ fn whoami(settings: &Settings) -> Result<(), Failure> {
 /// atomically.
 fn write_beside(path: &Path, secret: &str) -> std::io::Result<NamedTempFile> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = NamedTempFile::with_prefix_in("token.new.", dir)?; // only its owner can read it
-    writeln!(file, "{secret}")?;
-    file.as_file().sync_all()?;
-    Ok(file)
+    let mut unnamed = UnnamedFile::create_in(&std::fs::File::open(dir)?, 0o600)?;
+    writeln!(unnamed, "{secret}")?;
+    let (name, file) = unnamed.name_uniquely("token.new.", "")?;
+    Ok(NamedTempFile::from_parts(file, TempPath::try_from_path(dir.join(name))?))
 }
 
 fn role(args: &RoleArgs) -> Role {

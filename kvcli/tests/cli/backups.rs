@@ -93,6 +93,21 @@ fn a_backup_overwrites_an_existing_file_only_with_force() {
 }
 
 #[test]
+fn a_backup_that_is_killed_leaves_no_file() {
+    let node = Fake::new(Behaviour::Mute);
+    let dir = tempfile::tempdir().unwrap();
+    let mut backup =
+        command_at(&[&node]).arg("backup").arg(dir.path().join("all")).spawn().unwrap();
+    // The file is created before the first request.
+    while node.asked().is_empty() {
+        // sleeps because what another thread was asked can only be polled
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    backup.kill().and_then(|()| backup.wait()).unwrap();
+    assert_eq!(names(&dir), [""; 0]);
+}
+
+#[test]
 fn a_backup_that_fails_leaves_no_file() {
     let node = node();
     let dir = tempfile::tempdir().unwrap();

@@ -6,12 +6,10 @@ mod renew; // `kvnode certs renew`
 mod revoked; // keys that must not be signed again
 
 use std::collections::BTreeSet;
-use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use cli::Service;
+use cli::{NewFile, Service};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _,
@@ -311,15 +309,12 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
     let cannot = |error: io::Error| {
         Exit::Io.with_message(format!("cannot write {}: {error}", path.display()))
     };
-    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
-        Ok(file) => {
-            // A node signs each handshake with it. With P-384 that takes so long that a flood of
-            // handshakes stops a node.
-            let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-                .or_exit(Exit::Internal, || "cannot make a key")?;
-            write(file, &key.serialize_pem()).map_err(cannot)?;
-            Ok((key, true))
-        }
+    // A node signs each handshake with it. With P-384 that takes so long that a flood of handshakes
+    // stops a node.
+    let new = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+        .or_exit(Exit::Internal, || "cannot make a key")?;
+    match NewFile::write_if_missing(path, new.serialize_pem().as_bytes()) {
+        Ok(()) => Ok((new, true)),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             let pem = std::fs::read_to_string(path)
                 .or_exit(Exit::Io, || format!("cannot read {}", path.display()))?;
@@ -331,14 +326,6 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
 
 /// Replaces the file atomically: a node may read it meanwhile.
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let new = path.with_extension("new");
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new);
-    let written =
-        file.and_then(|file| write(file, text)).and_then(|()| std::fs::rename(&new, path));
-    written.or_exit(Exit::Io, || format!("cannot write {}", path.display()))
-}
-
-fn write(mut file: File, text: &str) -> io::Result<()> {
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
+    NewFile::replace(path, text.as_bytes(), mode)
+        .or_exit(Exit::Io, || format!("cannot write {}", path.display()))
 }

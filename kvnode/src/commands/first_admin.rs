@@ -1,11 +1,10 @@
 //! `--admin-token-file`: the token of the first admin. Its hash waits in the data directory until
 //! this node leads for the first time.
 
-use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::ErrorKind;
 use std::path::Path;
 
+use cli::NewFile;
 use data_encoding::HEXLOWER;
 use wire::limits::TOKEN_LEN_MAX;
 use wire::{AccessToken, TokenHash};
@@ -24,32 +23,21 @@ const TOKEN_LEN_MIN: usize = 32;
 pub(crate) fn keep(dir: &Path, file: &Path) -> Result<TokenHash, Failure> {
     let token = read_or_make(file)?;
     let path = dir.join(FILE);
-    let written =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&path).and_then(
-            |mut kept| {
-                kept.write_all(HEXLOWER.encode(&token.hash().0).as_bytes())?;
-                kept.sync_all()
-            },
-        );
-    written.or_exit(Exit::Io, || format!("cannot write {}", path.display()))?;
+    NewFile::replace(&path, HEXLOWER.encode(&token.hash().0).as_bytes(), 0o600)
+        .or_exit(Exit::Io, || format!("cannot write {}", path.display()))?;
     Ok(token.hash())
 }
 
 fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {
     let _caller = ActingAs::caller();
     let shown = format!("--admin-token-file {}", file.display());
-    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
-        Ok(mut new) => {
-            let mut random = [0; 32];
-            getrandom::fill(&mut random).map_err(|error| {
-                Exit::Io.with_message(format!("the system has no random bytes: {error}"))
-            })?;
-            let token = HEXLOWER.encode(&random);
-            let written =
-                new.write_all(format!("{token}\n").as_bytes()).and_then(|()| new.sync_all());
-            written.or_exit(Exit::Io, || format!("{shown}: cannot write it"))?;
-            Ok(AccessToken(token))
-        }
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| {
+        Exit::Io.with_message(format!("the system has no random bytes: {error}"))
+    })?;
+    let new = HEXLOWER.encode(&random);
+    match NewFile::write_if_missing(file, format!("{new}\n").as_bytes()) {
+        Ok(()) => Ok(AccessToken(new)),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             let text = std::fs::read_to_string(file)
                 .or_exit(Exit::Io, || format!("{shown}: cannot read it"))?;

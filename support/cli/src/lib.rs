@@ -10,6 +10,7 @@ mod service; // a node that the package runs
 pub mod settings_file; // settings in TOML
 mod table; // aligns columns
 mod time; // dates and times of day
+mod unnamed_file; // a file that a killed process does not leave behind
 mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words
 
@@ -22,4 +23,5 @@ pub use progress::Progress;
 pub use service::Service;
 pub use table::table;
 pub use time::parse_time;
+pub use unnamed_file::{PostponedSignals, UNFINISHED, UnnamedFile};
 pub use variables::unknown_variables;

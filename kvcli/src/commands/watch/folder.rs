@@ -2,17 +2,20 @@
 //! nothing outside it is read or written.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::Path;
 
+use cli::UnnamedFile;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat};
 use nix::unistd::{UnlinkatFlags, fsync, unlinkat};
 
-/// The name under which a file is written and synced, before it is renamed into place.
+/// The name that a complete file has while it is synced, before it is renamed into place.
 pub(super) const TEMPORARY: &[u8] = b".kvcli-watch.new";
 
 /// The errors which mean that a path cannot be used for a file. Either a file and a folder would
@@ -97,17 +100,12 @@ impl Folder {
             SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG
         };
         let old = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok().filter(is_file);
-        let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
-        let mut file = File::from(openat(
-            &self.root,
-            TEMPORARY,
-            flags,
-            Mode::from_bits_truncate(if old.is_some() { 0o600 } else { 0o666 }),
-        )?);
-        let written = file
-            .write_all(content)
-            .and_then(|()| old.map_or(Ok(()), |old| copy_access(&old, &file)))
-            .and_then(|()| file.sync_all());
+        let mode = if old.is_some() { 0o600 } else { 0o666 };
+        let mut unnamed = UnnamedFile::create_in(&self.root, mode)?;
+        unnamed.write_all(content)?;
+        let file = unnamed.name(OsStr::from_bytes(TEMPORARY))?;
+        let written =
+            old.map_or(Ok(()), |old| copy_access(&old, &file)).and_then(|()| file.sync_all());
         let renamed = written.and_then(|()| Ok(renameat(&self.root, TEMPORARY, &parent, name)?));
         if let Err(error) = renamed {
             self.remove_temporary()?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clerk::{KeyRecord, LeaseId, Namespace, NewLease};
+use cli::UnnamedFile;
 use cli::words::quote;
 use serde::{Deserialize, Serialize};
 use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
@@ -198,7 +199,9 @@ impl PlanFile {
     }
 
     fn write(dir: &Path, cluster: &str, steps: &[Step], skipped: Skipped) -> Result<PlanFile> {
-        let mut out = BufWriter::new(tempfile::NamedTempFile::with_prefix_in("revert-", dir)?);
+        let opened_dir = File::open(dir)?;
+        // A part of a plan would pass for a plan whose other steps are done.
+        let mut out = BufWriter::new(UnnamedFile::create_in(&opened_dir, 0o600)?);
         let mut ends = Vec::new();
         let mut end = 0;
         let lines = steps.iter().rev().map(serde_json::to_string);
@@ -210,12 +213,12 @@ impl PlanFile {
             end += line.len() as u64;
             ends.push(end);
         }
-        let written = out.into_inner()?;
-        written.as_file().lock()?;
-        // Sync the file, because it may soon have the only copy of the old values.
-        written.as_file().sync_all()?;
-        File::open(dir)?.sync_all()?;
-        let (file, path) = written.keep()?;
+        // This syncs the file, which may soon have the only copy of the old values.
+        let written = out.into_inner().map_err(|failed| failed.into_error())?;
+        let (name, file) = written.name_uniquely("revert-", "")?;
+        file.lock()?;
+        opened_dir.sync_all()?;
+        let path = std::path::absolute(dir.join(name))?;
         Ok(PlanFile { path, file, ends, skipped_offset })
     }
 
