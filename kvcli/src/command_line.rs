@@ -330,8 +330,9 @@ pub(crate) enum Command {
     /// Print all keys and values in byte order, as they all were at one point in time, in lines
     /// that `load` reads. Waits for a majority first.
     ///
-    /// A line is the key, a tab, and the value; or a JSON document if key or value does not fit
-    /// that format. On a terminal: as scan.
+    /// A line is the key, a tab, and the value; or a JSON document if the key has a lease, or that
+    /// line could be misread. A dump that breaks off ends with a line that `load` refuses. On a
+    /// terminal: as scan.
     #[command(after_help = "Examples:\n  kvcli dump > all.tsv\n  kvcli dump -o jsonl | jq -r .key")]
     Dump {
         /// Read from any node without waiting for a majority. The data may be stale; its age is

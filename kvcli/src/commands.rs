@@ -4,6 +4,7 @@ pub(crate) mod backups; // `kvcli backup`
 pub(crate) mod bench; // measures a cluster under load
 pub(crate) mod config; // `kvcli config`
 pub(crate) mod doctor; // `kvcli doctor`
+pub(crate) mod dump; // `kvcli dump`
 pub(crate) mod history; // reads of the past, and `revert`
 pub(crate) mod leases; // `kvcli lease`
 pub(crate) mod levels; // `kvcli cluster`
@@ -11,7 +12,7 @@ pub(crate) mod load; // `kvcli load`
 pub(crate) mod locks; // `kvcli lock`
 pub(crate) mod members; // `kvcli member` and `transfer-leader`
 pub(crate) mod prefixes; // `delete --prefix`
-pub(crate) mod scans; // `scan` and `dump`
+pub(crate) mod scans; // `kvcli scan`, and reading keys page by page
 pub(crate) mod transactions; // `kvcli txn`
 pub(crate) mod usage; // `kvcli du`
 pub(crate) mod users; // `kvcli user`
@@ -74,7 +75,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Scan(args) => scans::scan(args, settings),
         Command::Du(args) => usage::run(&args, settings),
         Command::Watch(args) => watch::run(args, settings),
-        Command::Dump { stale, at } => scans::dump(stale, at, settings),
+        Command::Dump { stale, at } => dump::dump(stale, at, settings),
         Command::History(args) => history::changes::run(&args, settings),
         Command::Diff(args) => history::diff::run(args, settings),
         Command::Revert(args) => history::revert::run(&args, settings),

@@ -256,7 +256,7 @@ fn load_with_a_prefix_takes_only_matching_keys_from_a_backup_or_dump_and_keeps_t
     let cluster = Cluster::start(1);
     cluster.kvcli_reading(b"app/a\t1\nother\t2\n", ["load"]).expect_code(0);
     cluster.kvcli(["put", "--ttl", "1h", "app/b", "3"]).expect_code(0);
-    for input in [&["backup", "-"][..], &["dump", "-o", "jsonl"]]
+    for input in [&["backup", "-"][..], &["dump", "-o", "jsonl"], &["dump"]]
         .map(|args| cluster.kvcli(args).expect_code(0).stdout)
     {
         cluster.kvcli(["delete", "--all"]).expect_code(0);
@@ -264,11 +264,13 @@ fn load_with_a_prefix_takes_only_matching_keys_from_a_backup_or_dump_and_keeps_t
             .kvcli_reading(&input, ["load", "--prefix", "app/"])
             .expect_code(0)
             .expect_output(&["1 key had a lease"]);
-        assert_eq!(
-            cluster.kvcli(["dump"]).expect_output(&["1 key had a lease"]).stdout,
-            b"app/a\t1\napp/b\t3\n"
-        );
+        let dump = cluster.kvcli(["dump"]).expect_code(0);
+        let leased = b"app/a\t1\n{\"key\":\"app/b\",\"value\":\"3\",\"remaining_ms\":3";
+        assert!(dump.stdout.starts_with(leased), "{dump}");
     }
+    let timeless = br#"{"key":"app/c","value":"4","lease":7}"#;
+    cluster.kvcli_reading(timeless, ["load", "--lease-ttl", "1h"]).expect_code(0);
+    cluster.kvcli(["-o", "json", "get", "app/c"]).expect_stdout(&["\"remaining_ms\":3"]);
 }
 
 /// Runs a script in `dir`, with the programs under test.

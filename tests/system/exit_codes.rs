@@ -126,7 +126,8 @@ fn kvcli_exits_1_for_a_degraded_status_and_3_for_requests_without_a_majority() {
         let ran = CommandOutput::until(3, &contains, &[4], || {
             cluster.kvcli([&["--timeout", "1s"], command].concat())
         });
-        assert!(ran.stdout.is_empty(), "a result, too\n{ran}");
+        let is_broken_off_dump = command == ["dump"] && ran.stdout.starts_with(b"{\"error\":");
+        assert!(ran.stdout.is_empty() || is_broken_off_dump, "a result, too\n{ran}");
     }
 
     // 3: no node runs.

@@ -143,15 +143,18 @@ const JSON_LINES: [(&str, &[u8]); 12] = [
     (r#"{"key":"empty","value":""}"#, b"empty\t"),
     (
         r#"{"key":"escapes","value":"tab\t nul\u0000 é € \ud83d\ude00"}"#,
-        "escapes\ttab\t nul\0 é € 😀".as_bytes(),
+        r#"{"key":"escapes","value":"tab\t nul\u0000 é € 😀"}"#.as_bytes(),
     ),
     (r#"{"key":"version","value":"is read over","version":7}"#, b"version\tis read over"),
     (r#"{"key":"a tab\tin a key","value":"v"}"#, br#"{"key":"a tab\tin a key","value":"v"}"#),
     (r#"{"key":"a line\nin a key","value":"v"}"#, br#"{"key":"a line\nin a key","value":"v"}"#),
     (r#"{"key":"lines","value":"one\ntwo\r\n"}"#, br#"{"key":"lines","value":"one\ntwo\r\n"}"#),
     (r#"{"key":"{brace","value":"{}"}"#, br#"{"key":"{brace","value":"{}"}"#),
-    (r#"{"key_b64":"/wA=","value":"a key of ff and 00"}"#, b"\xff\0\ta key of ff and 00"),
-    (r#"{"key":"bytes","value_b64":"//4A"}"#, b"bytes\t\xff\xfe\0"),
+    (
+        r#"{"key_b64":"/wA=","value":"a key of ff and 00"}"#,
+        br#"{"key_b64":"/wA=","value":"a key of ff and 00"}"#,
+    ),
+    (r#"{"key":"bytes","value_b64":"//4A"}"#, br#"{"key":"bytes","value_b64":"//4A"}"#),
     (
         r#"{"key":"bytes and a line","value_b64":"/wo="}"#,
         br#"{"key":"bytes and a line","value_b64":"/wo="}"#,

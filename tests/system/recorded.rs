@@ -198,7 +198,23 @@ fn extract_and_compare(version: &Path, dump: &str) {
     assert!(!extracted.stderr.contains("warning"), "{extracted}");
     let empty = Cluster::start(1);
     empty.kvcli_reading(&extracted.stdout, ["load", "-"]).expect_code(0);
-    assert_eq!(run(&empty, "dump"), dump);
+    assert_eq!(pairs(&empty), dump);
+}
+
+/// Returns the keys and values of `cluster` as a dump without leases, whose remaining time varies.
+fn pairs(cluster: &Cluster) -> String {
+    without_leases(&run(cluster, "dump"))
+}
+
+fn without_leases(dump: &str) -> String {
+    let plain = |line: &str| match serde_json::from_str::<serde_json::Value>(line) {
+        Ok(leased) if leased["remaining_ms"].is_u64() => {
+            let [key, value] = ["key", "value"].map(|name| leased[name].as_str().expect("text"));
+            format!("{key}\t{value}\n")
+        }
+        _ => format!("{line}\n"),
+    };
+    dump.lines().map(plain).collect()
 }
 
 /// Prepares a one-node cluster, without starting it, from a copy of the data directory that a
@@ -225,7 +241,7 @@ fn start_and_compare(cluster: &mut Cluster, version: &Path, dump: &str) {
     act_as_admin(cluster, version);
     cluster.start_node(0);
     cluster.wait_healthy();
-    assert_eq!(run(cluster, "dump"), dump);
+    assert_eq!(pairs(cluster), dump);
     assert!(!run(cluster, "lease list").is_empty());
     assert!(["snapshot/", "log/"].iter().all(|prefix| run(cluster, "user list").contains(prefix)));
 }
@@ -254,6 +270,7 @@ fn stored_data_of_every_version_is_still_readable() {
     }
     for version in versions {
         let dump = std::fs::read_to_string(version.join("dump")).expect("a dump");
+        let dump = without_leases(&dump);
         let mut cluster = recorded_node(&version);
         let printed = dump_files(&cluster);
         let kinds = " put , append , cas , delete , incr , announce , level , members , no-op, \
@@ -273,7 +290,7 @@ fn stored_data_of_every_version_is_still_readable() {
         for file in ["dump", "dump.jsonl", "backup"] {
             let empty = Cluster::start(1);
             empty.kvcli([Path::new("load"), &version.join(file)]).expect_code(0);
-            assert_eq!(run(&empty, "dump"), dump, "{file}");
+            assert_eq!(pairs(&empty), dump, "{file}");
         }
 
         // 0.3.0 had no archiver.

@@ -29,7 +29,7 @@ use crate::commands::{backups, history, prefixes};
 use crate::failure::{Failure, Unsettled, request_failure};
 use crate::input::byte_order_mark;
 use crate::input::line_reader::{Line, LineReader, ReaderMessage};
-use crate::input::lines::Pair;
+use crate::input::lines::{Expiry, Pair};
 use crate::output::{self, say};
 
 /// The maximum number of lines in flight, which is as many writes as a session allows.
@@ -63,7 +63,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         clerk: &mut clerk,
         reader,
         settings,
-        prefix: args.prefix(),
+        args,
         expiring: 0,
         queue: VecDeque::new(),
         outcomes,
@@ -163,8 +163,7 @@ struct Load<'a> {
     clerk: &'a mut Driver,
     reader: LineReader,
     settings: &'a Settings,
-    /// The prefix of the keys to load. Lines with other keys are skipped.
-    prefix: &'a [u8],
+    args: &'a LoadArgs,
     /// The number of keys that were sent with a lease.
     expiring: u64,
     /// The lines that were read but not sent yet.
@@ -233,17 +232,17 @@ impl Load<'_> {
                 }
                 continue;
             };
-            match line.pair {
+            match self.args.select(line.pair) {
                 Err(why) => {
                     self.queue.clear();
                     self.end = Some(Err(Failure::Usage(format!("line {}: {why}", line.number))));
                 }
-                Ok(pair) if !pair.key.starts_with(self.prefix) => self.outcomes.last = line.number,
-                Ok(pair) if self.outcomes.keys_in_flight.contains(&pair.key) => {
+                Ok(None) => self.outcomes.last = line.number,
+                Ok(Some(pair)) if self.outcomes.keys_in_flight.contains(&pair.key) => {
                     self.queue.push_front(Line { number: line.number, pair: Ok(pair) });
                     return;
                 }
-                Ok(pair) => self.begin(line.number, pair),
+                Ok(Some(pair)) => self.begin(line.number, pair),
             }
         }
     }
@@ -269,7 +268,7 @@ impl Load<'_> {
                 return;
             }
         };
-        self.expiring += u64::from(pair.remaining_ms.is_some());
+        self.expiring += u64::from(pair.expiry != Expiry::Never);
         self.outcomes.begin(request_number, Sent { number, key: pair.key, digest });
     }
 

@@ -1,5 +1,4 @@
-//! `scan` and `dump`: print any number of keys as of one point in time, with at most two pages in
-//! memory.
+//! `scan`: prints any number of keys as of one point in time, with at most two pages in memory.
 
 mod pages; // fetches the pages
 
@@ -7,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStringExt;
 
 use clerk::internal::{Page, TypedRequest, requests};
-use clerk::{At, ClerkError, KeyRecord, Range, RangeRead};
+use clerk::{ClerkError, KeyRecord, Range, RangeRead};
 use cli::escape;
 use wire::Query;
 
@@ -18,7 +17,6 @@ use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{Mode, RangeArgs, ScanArgs};
 use crate::commands::history::{local_clock, reads};
 use crate::failure::{Failure, request_failure};
-use crate::input::lines;
 use crate::output::{self, Items, document, json, say};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
@@ -43,42 +41,6 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
         }
         _ => writeln!(out, "{count}"),
     })
-}
-
-/// Runs `kvcli dump`, which prints all keys. A final line on standard error shows that the dump is
-/// complete.
-pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(), Failure> {
-    let mut items = Items::new(settings.mode);
-    let is_plain = matches!(settings.mode, Mode::Plain | Mode::Raw);
-    let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
-    let request =
-        if at.is_none() { requests::scan(read, stale) } else { requests::range(read, stale) };
-    let omits_lease =
-        |item: &&KeyRecord| item.lease.is_some() && (is_plain || item.remaining_ms.is_none());
-    let mut leased = 0;
-    let dumped = stream(request, settings, |out, page| {
-        leased += page.iter().filter(omits_lease).count();
-        match settings.mode {
-            Mode::Plain | Mode::Raw => {
-                page.iter().try_for_each(|item| lines::write(out, &item.key, &item.value, None))
-            }
-            Mode::Json | Mode::Jsonl => {
-                page.iter().try_for_each(|item| document(out, &json::Item::new(item, false)))
-            }
-            Mode::Table => items.write(out, page),
-        }
-    })?;
-    if leased > 0 {
-        let advice = if is_plain { ". To load them with it: kvcli dump -o jsonl" } else { "" };
-        output::warn(
-            settings.mode,
-            &format!(
-                "{} had a lease, which these lines omit{advice}",
-                output::key_count(leased as u64)
-            ),
-        );
-    }
-    Ok(output::dumped(&mut io::stderr(), settings.mode, dumped.position, dumped.count)?)
 }
 
 /// Returns the range of keys that satisfies PREFIX, `--from` and `--to` together.
@@ -107,7 +69,16 @@ pub(crate) struct Streamed {
 pub(crate) fn stream(
     request: TypedRequest<Page>,
     settings: &Settings,
-    write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
+    mut write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
+) -> Result<Streamed, Failure> {
+    for_each_page(request, settings, |page| say(|out| write(out, page)))
+}
+
+/// Runs a range query like [`stream`], but leaves it to `write` how a page is printed.
+pub(crate) fn for_each_page(
+    request: TypedRequest<Page>,
+    settings: &Settings,
+    write: impl FnMut(&[KeyRecord]) -> Result<(), Failure>,
 ) -> Result<Streamed, Failure> {
     let tells_age =
         matches!(request.untyped().query(), Some(Query::Range { stale: true, view: true, .. }));
@@ -133,7 +104,7 @@ fn print(
     mut scan: Scan<'_>,
     settings: &Settings,
     interrupts: &Interrupts,
-    mut write: impl FnMut(&mut Vec<u8>, &[KeyRecord]) -> io::Result<()>,
+    mut write: impl FnMut(&[KeyRecord]) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
     let mut count = 0;
     let mut last_key = Vec::new();
@@ -147,7 +118,7 @@ fn print(
         count += items.len();
         last_key.clone_from(&last.key);
         // The reader of the output may be slow, and the user may press Ctrl-C meanwhile.
-        interrupts.with_signals_unblocked(|| say(|out| write(out, &items)))?;
+        interrupts.with_signals_unblocked(|| write(&items))?;
     }
 }
 

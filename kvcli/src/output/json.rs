@@ -62,12 +62,13 @@ pub(crate) struct Found<'a> {
 struct Lease {
     #[serde(flatten)]
     id: LeaseFields,
-    remaining_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remaining_ms: Option<u64>,
 }
 
 impl Lease {
     fn of(record: &wire::KeyRecord) -> Option<Lease> {
-        Some(Lease { id: record.lease?.into(), remaining_ms: record.remaining_ms? })
+        Some(Lease { id: record.lease?.into(), remaining_ms: record.remaining_ms })
     }
 }
 

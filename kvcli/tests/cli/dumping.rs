@@ -1,10 +1,14 @@
 //! Tests that `kvcli dump` prints all keys of one point in time, in the format of `load`.
 
 use std::fs::OpenOptions;
+use std::io::Read as _;
 use std::process::Stdio;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use crate::fake::{Behaviour, Fake};
-use crate::program::{CommandOutput, command_at, run_at};
+use crate::program::{CommandOutput, command_at, run_at, run_reading};
 
 fn node() -> Fake {
     let node = Fake::new(Behaviour::Serves);
@@ -19,10 +23,10 @@ fn a_dump_is_sorted_by_bytes_and_reports_its_position() {
     let ran = run_at(&[&node()], ["dump"]).expect(0);
     let lines: [&[u8]; 5] = [
         b"a\t1\n",
-        b"b\t2\r\n",
+        b"{\"key\":\"b\",\"value\":\"2\\r\"}\n",
         b"{\"key\":\"c\",\"value\":\"two\\nlines\"}\n",
         b"{\"key\":\"{\",\"value\":\"3\"}\n",
-        b"\xff\t\x00\n",
+        b"{\"key_b64\":\"/w==\",\"value\":\"\\u0000\"}\n",
     ];
     assert_eq!((ran.stdout, ran.stderr.as_str()), (lines.concat(), "5 keys as of position 10\n"));
 }
@@ -63,6 +67,37 @@ fn a_dump_that_ends_early_never_looks_complete() {
     let ran: CommandOutput = child.wait_with_output().unwrap().into();
     let ran = ran.expect(74);
     assert!(ran.stderr.contains("standard output") && !ran.stderr.contains("as of"), "{ran:?}");
+}
+
+#[test]
+fn load_refuses_a_dump_that_has_failed_midway_or_before_its_first_key() {
+    for mode in ["plain", "jsonl"] {
+        let losing = node();
+        losing.lose_scans_after(2);
+        for (source, timeout) in [(&losing, "100s"), (&Fake::new(Behaviour::Mute), "100ms")] {
+            let dump = run_at(&[source], ["--timeout", timeout, "-o", mode, "dump"]).expect(3);
+            let ran = run_reading(&[&node()], &dump.stdout, ["load"]).expect(2);
+            assert!(ran.stderr.contains("this dump has broken off"), "{ran:?}");
+        }
+    }
+}
+
+/// Each line has 1,024 bytes, so a full pipe would end between two lines.
+#[test]
+fn load_refuses_a_dump_that_a_signal_has_ended() {
+    let source = Fake::new(Behaviour::Serves);
+    source.store((1000..1300).map(|key: u32| (key.to_string().into_bytes(), vec![b'v'; 1018])));
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        let mut dump = command_at(&[&source]).arg("dump").stdout(Stdio::piped()).spawn().unwrap();
+        let mut pipe = dump.stdout.take().unwrap();
+        let mut output = vec![0; 4096];
+        pipe.read_exact(&mut output).unwrap();
+        kill(Pid::from_raw(dump.id().try_into().unwrap()), signal).unwrap();
+        assert!(!dump.wait().unwrap().success());
+        pipe.read_to_end(&mut output).unwrap();
+        let ran = run_reading(&[&Fake::new(Behaviour::Serves)], &output, ["load"]).expect(2);
+        assert!(ran.stderr.contains("may be cut off"), "{signal}: {ran:?}");
+    }
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines
     let etcd = br#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}],"count":1}"#;
     run_reading(&[&node], etcd, ["load", "--etcd"]).expect(0);
     assert_eq!(node.value(b"a"), Some(b"1".to_vec()));
-    run_reading(&[&node], b"\"b\",\"\\xff\"\n", ["load", "--redis"]).expect(0);
+    run_reading(&[&node], b"\"b\",\"\\xff\",-1\n", ["load", "--redis"]).expect(0);
     assert_eq!(node.value(b"b"), Some(vec![255]));
     let ran = run_reading(&[&node], b"id,mail\n7,z\n8\n", ["load", "--csv", "id,mail"]).expect(2);
     assert!(ran.stderr.contains("line: 3") && ran.stderr.contains("1 lines done"), "{ran:?}");
@@ -292,13 +292,30 @@ fn a_large_dump_is_loaded_although_its_first_key_resembles_a_signature() {
 #[test]
 fn etcd_and_consul_exports_are_recognised_with_warnings_for_dropped_attributes() {
     let node = Fake::new(Behaviour::Serves);
-    let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\", \"lease\": \
-                7}, {\"key\": \"Yg==\"}], \"count\": 2}";
+    let etcd = "{\n \"header\": {}, \"kvs\": [{\"key\": \"YQ==\", \"value\": \"MQ==\"}, \
+                {\"key\": \"Yg==\"}], \"count\": 2}";
     let consul = "[\n\t{\"key\": \"c\", \"flags\": 4, \"value\": \"Mw==\"},\n\t{\"key\": \"d/\", \
                   \"flags\": 0, \"value\": null}\n]\n";
-    for (input, warning) in [(etcd, "the key a has a lease"), (consul, "the key c has flags")] {
-        let ran = run_reading(&[&node], input.as_bytes(), ["load"]).expect(0);
-        assert!(ran.stderr.contains(warning), "{ran:?}");
-    }
+    run_reading(&[&node], etcd.as_bytes(), ["load"]).expect(0);
+    let ran = run_reading(&[&node], consul.as_bytes(), ["load"]).expect(0);
+    assert!(ran.stderr.contains("the key c has flags"), "{ran:?}");
     assert_eq!(run_at(&[&node], ["dump"]).expect(0).text(), "a\t1\nb\t\nc\t3\nd/\t\n");
+}
+
+#[test]
+fn a_key_whose_remaining_time_is_unknown_is_loaded_only_if_the_user_chooses_one() {
+    for input in [
+        &br#"{"header":{},"kvs":[{"key":"YQ==","value":"MQ==","lease":7}]}"#[..],
+        br#"[{"Key":"a","Flags":0,"Value":"MQ==","Session":"adf4238a"}]"#,
+        br#"{"key":"a","value":"1","lease":7}"#,
+    ] {
+        let node = Fake::new(Behaviour::Serves);
+        for args in [&["load"][..], &["load", "--dry-run"]] {
+            let ran = run_reading(&[&node], input, args).expect(2);
+            assert!(ran.stderr.contains("--lease-ttl never") && writes(&node) == 0, "{ran:?}");
+        }
+        run_reading(&[&node], input, ["load", "--prefix", "b"]).expect(0);
+        let ran = run_reading(&[&node], input, ["load", "--lease-ttl", "never"]).expect(0);
+        assert!(node.value(b"a").is_some() && !ran.stderr.contains("lease"), "{ran:?}");
+    }
 }

@@ -75,7 +75,7 @@ fn every_command_works_in_every_output_mode_or_refuses_it_before_it_starts() {
             &["dump"],
             [
                 Some("KEY  VERSION  VALUE\nk "),
-                Some("k\tv\x01\n"),
+                Some("{\"key\":\"k\",\"value\":\"v\\u0001\"}\n"),
                 None,
                 Some("{\"key\":\"k\","),
                 Some("{\"key\":\"k\","),

@@ -3,10 +3,12 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
+use cli::escape;
 use cli::words::quote;
+
+use crate::input::lines::{Expiry, Pair};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LoadArgs {
@@ -28,8 +30,8 @@ pub(crate) struct LoadArgs {
     /// option.
     #[arg(long, group = "format")]
     pub(crate) etcd: bool,
-    /// FILE is the output of `redis-cli --csv` for a list of keys and values: a key, its value, the
-    /// next key, and so on.
+    /// FILE is the output of `redis-cli --csv` for a list of keys and values: a key, its value, its
+    /// PTTL, the next key, and so on.
     #[arg(long, group = "format")]
     pub(crate) redis: bool,
     /// FILE is the output of `consul kv export`. It is also recognised without this option.
@@ -41,10 +43,10 @@ pub(crate) struct LoadArgs {
     /// Print every value that would be added or overwritten, and write nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Keys with a lease of etcd or a session of Consul expire after this time. Otherwise they
-    /// never do: exports have no TTLs.
-    #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
-    pub(crate) lease_ttl: Option<Duration>,
+    /// When keys expire whose remaining time the input lacks, as in exports of etcd and Consul: a
+    /// time such as 30s, or `never`. Without this option, such keys are refused.
+    #[arg(long, value_name = "TIME", value_parser = parse_lease_ttl)]
+    pub(crate) lease_ttl: Option<Expiry>,
 }
 
 /// The names of the CSV columns that have the keys and the values.
@@ -67,6 +69,31 @@ impl LoadArgs {
         self.prefix.as_deref().unwrap_or_default().as_bytes()
     }
 
+    /// Returns the expiry that the user has chosen for `key`, which may expire at a time that the
+    /// input lacks. Fails with a message if there is no choice.
+    pub(super) fn chosen_expiry(&self, key: &[u8]) -> Result<Expiry, String> {
+        self.lease_ttl.ok_or_else(|| {
+            format!(
+                "the key {} may be meant to expire, but the input does not say when. Add \
+                 --lease-ttl TIME to let such keys expire, or --lease-ttl never to keep them",
+                escape(key)
+            )
+        })
+    }
+
+    /// Returns the pair of an input line as it is to be written, or `None` if `--prefix` leaves it
+    /// out. Fails with a message if the line is invalid, or its expiry is unknown.
+    pub(super) fn select(&self, line: Result<Pair, String>) -> Result<Option<Pair>, String> {
+        let mut pair = line?;
+        if !pair.key.starts_with(self.prefix()) {
+            return Ok(None);
+        }
+        if let Expiry::Unknown { .. } = pair.expiry {
+            pair.expiry = self.chosen_expiry(&pair.key)?;
+        }
+        Ok(Some(pair))
+    }
+
     /// Formats FILE and the options that describe the input for a resume command. Each word is
     /// quoted for a shell and followed by a space.
     pub(crate) fn repeat_input(&self) -> String {
@@ -86,8 +113,10 @@ impl LoadArgs {
         if self.prefix.is_some() {
             words += &format!("--prefix={} ", quote(self.prefix()));
         }
-        if let Some(ttl) = self.lease_ttl {
-            words += &format!("--lease-ttl={}ms ", ttl.as_millis());
+        match self.lease_ttl {
+            Some(Expiry::AfterMs(ms)) => words += &format!("--lease-ttl={ms}ms "),
+            Some(_) => words += "--lease-ttl=never ",
+            None => {}
         }
         if let Some(path) = self.file.as_ref().filter(|_| !self.reads_stdin()) {
             let bytes = path.as_os_str().as_bytes();
@@ -97,6 +126,14 @@ impl LoadArgs {
         }
         words
     }
+}
+
+fn parse_lease_ttl(text: &str) -> Result<Expiry, String> {
+    if text == "never" {
+        return Ok(Expiry::Never);
+    }
+    let ttl = cli::parse_duration(text).map_err(|error| format!("{error}; or write `never`"))?;
+    Ok(Expiry::AfterMs(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)))
 }
 
 fn parse_columns(text: &str) -> Result<CsvColumns, String> {

@@ -7,9 +7,10 @@ use std::iter;
 
 use wire::snapshot::Record;
 
+use super::LoadArgs;
 use super::redis::Strings;
 use crate::input::line_reader::UNTERMINATED;
-use crate::input::lines::{self, Pair};
+use crate::input::lines::{self, Expiry, Pair};
 
 /// A reader that presents the records of another format as lines, one per record. An error of the
 /// kind `InvalidData` means that the input does not have the format.
@@ -67,24 +68,32 @@ impl Converted {
                 Ok(true) => Some(Ok(Pair {
                     key: record[key].to_vec(),
                     value: record[value].to_vec(),
-                    remaining_ms: None,
+                    expiry: Expiry::Never,
                 })),
                 Err(error) => Some(Err(csv_error(error))),
             }
         })))
     }
 
-    /// Converts the output of `redis-cli --csv`: a key, its value, the next key, and so on.
-    pub(super) fn redis(input: impl Read + 'static) -> Converted {
+    /// Converts the output of `redis-cli --csv`: a key, its value, its PTTL, the next key, and so
+    /// on. A key without a PTTL gets the expiry that the user has chosen.
+    pub(super) fn redis(input: impl Read + 'static, args: LoadArgs) -> Converted {
         let mut strings = Strings::new(io::BufReader::new(input));
-        let value = |value: Option<io::Result<_>>| {
-            value.unwrap_or_else(|| Err(invalid("the last key has no value".into())))
+        let pair = move |key: Vec<u8>, strings: &mut Strings<_>| {
+            let value = strings.next();
+            let value =
+                value.unwrap_or_else(|| Err(invalid("the last key has no value".into())))?;
+            let expiry = match strings.number()? {
+                Some(-1) => Expiry::Never,
+                Some(ms) => Expiry::AfterMs(ms.try_into().unwrap_or(0)), // -2: it has just expired
+                None => args.chosen_expiry(&key).map_err(|why| {
+                    invalid(format!("{why}. Better, export the PTTL of each key after its value"))
+                })?,
+            };
+            Ok(Pair { key, value, expiry })
         };
         Converted::new(iter::from_fn(move || {
-            let key = strings.next()?;
-            Some(key.and_then(|key| {
-                Ok(Pair { key, value: value(strings.next())?, remaining_ms: None })
-            }))
+            Some(strings.next()?.and_then(|key| pair(key, &mut strings)))
         }))
     }
 
@@ -104,12 +113,13 @@ impl Converted {
                         _ = remaining.insert(lease.id, lease.end_ms.saturating_sub(time_ms))
                     }
                     Record::Key(lease, saved) if saved.key.starts_with(&prefix) => {
-                        let remaining_ms =
-                            lease.map(|lease| remaining.get(&lease).copied().unwrap_or(0));
+                        let expiry = lease.map_or(Expiry::Never, |lease| {
+                            Expiry::AfterMs(remaining.get(&lease).copied().unwrap_or(0))
+                        });
                         pairs.push(Ok(Pair {
                             key: saved.key.to_vec(),
                             value: saved.value.to_vec(),
-                            remaining_ms,
+                            expiry,
                         }));
                     }
                     _ => {}
@@ -170,10 +180,10 @@ impl Read for Converted {
         if self.read == self.line.len() {
             self.line.clear();
             self.read = 0;
-            let Some(Pair { key, value, remaining_ms }) = self.pairs.next().transpose()? else {
+            let Some(Pair { key, value, expiry }) = self.pairs.next().transpose()? else {
                 return Ok(0);
             };
-            lines::write(&mut self.line, &key, &value, remaining_ms)?;
+            lines::write(&mut self.line, &key, &value, expiry)?;
         }
         let count = (&self.line[self.read..]).read(out)?;
         self.read += count;
@@ -232,14 +242,38 @@ mod tests {
         }
     }
 
+    fn redis(input: &'static str, options: &[&str]) -> Result<String, String> {
+        let command = <LoadArgs as clap::Args>::augment_args(clap::Command::new("load"));
+        let matches = command.get_matches_from([&["load"], options].concat());
+        let args = clap::FromArgMatches::from_arg_matches(&matches).unwrap();
+        text(Ok(Converted::redis(input.as_bytes(), args)))
+    }
+
+    #[test]
+    fn a_key_of_redis_keeps_its_pttl_and_is_refused_without_one_unless_the_user_chooses() {
+        let expiring = "{\"key\":\"b\",\"value\":\"2\",\"remaining_ms\":5000}\n";
+        assert_eq!(
+            redis("\"a\",\"1\",-1,\"b\",\"2\",5000\n", &[]),
+            Ok(format!("a\t1\n{expiring}"))
+        );
+        assert!(redis("\"b\",\"2\"\n", &[]).unwrap_err().contains("--lease-ttl"));
+        assert_eq!(redis("\"b\",\"2\"\n", &["--lease-ttl=5s"]), Ok(expiring.to_owned()));
+        for cut in ["\"b\",\"2\",50", "\"b\",\"2\",", "\"b\",\"2\""] {
+            assert!(redis(cut, &["--lease-ttl=never"]).unwrap_err().contains("cut off"), "{cut}");
+        }
+    }
+
     #[test]
     fn redis_cli_strings_are_unescaped_and_malformed_ones_are_refused() {
-        let redis = |input: &'static str| text(Ok(Converted::redis(input.as_bytes())));
+        let redis = |input| redis(input, &["--lease-ttl=never"]);
         assert_eq!(
             redis("\"a\",\"\",\"b\",\"say \\\"\\xc3\\xa9\\\"\"\n"),
             Ok("a\t\nb\tsay \"é\"\n".into())
         );
-        assert_eq!(redis("\"a\",\"\\\\ \\r\\a\\b\"\n"), Ok("a\t\\ \r\u{7}\u{8}\n".into()));
+        assert_eq!(
+            redis("\"a\",\"\\\\ \\r\\a\\b\"\n"),
+            Ok(r#"{"key":"a","value":"\\ \r\u0007\b"}"#.to_owned() + "\n")
+        );
         assert_eq!(redis(""), Ok(String::new()));
         for (input, why) in [
             ("\"a\",\"1\",\"b\"\n", "the last key has no value"),

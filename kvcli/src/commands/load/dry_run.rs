@@ -28,10 +28,10 @@ pub(super) fn run(
         match reader.wait() {
             ReaderMessage::Lines(lines) => {
                 let pair = |Line { number, pair }| {
-                    pair.map_err(|why| Failure::Usage(format!("line {number}: {why}")))
+                    args.select(pair).map_err(|why| Failure::Usage(format!("line {number}: {why}")))
                 };
-                let mut pairs = lines.into_iter().map(pair).collect::<Result<Vec<_>, _>>()?;
-                pairs.retain(|pair| pair.key.starts_with(args.prefix()));
+                let selected = lines.into_iter().map(pair).filter_map(Result::transpose);
+                let pairs = selected.collect::<Result<Vec<_>, _>>()?;
                 total += pairs.len() as u64;
                 for chunk in pairs.chunks(KEYS_MAX) {
                     compare(chunk, &mut counts, settings)?;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::LoadArgs;
 use super::converted::invalid;
-use crate::input::lines::Pair;
+use crate::input::lines::{Expiry, Pair};
 
 /// A key with its value and attributes, in an export of etcd or Consul. The names with capitals are
 /// those of Consul's HTTP API.
@@ -112,7 +112,6 @@ fn pairs(
     warnings: &mut Vec<String>,
 ) -> io::Result<Vec<Pair>> {
     let mut pairs = Vec::new();
-    let mut lost_leases = Loss::default();
     let mut lost_flags = Loss::default();
     let mut lost_scopes = Loss::default();
     for (number, Entry { key, value, lease, flags, namespace, partition }) in (1..).zip(entries) {
@@ -124,27 +123,20 @@ fn pairs(
         let value = documents::from_base64(&value.unwrap_or_default())
             .ok_or_else(|| wrong("the value is not base 64"))?;
         let is_leased = !(lease.is_null() || lease == 0 || lease == "0" || lease == "");
-        let ttl = args.lease_ttl.filter(|_| is_leased);
+        let expiry = if is_leased { args.chosen_expiry(&key) } else { Ok(Expiry::Never) };
+        let expiry = expiry.map_err(|why| wrong(&why))?;
         let is_scoped = [namespace, partition]
             .iter()
             .flatten()
             .any(|name| !["", "default"].contains(&name.as_str()));
-        if is_leased && ttl.is_none() {
-            lost_leases.add(&key);
-        }
         if flags > Some(0) {
             lost_flags.add(&key);
         }
         if is_scoped {
             lost_scopes.add(&key);
         }
-        let remaining_ms = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        pairs.push(Pair { remaining_ms, ..Pair::new(key, value).map_err(|why| wrong(&why))? });
+        pairs.push(Pair { expiry, ..Pair::new(key, value).map_err(|why| wrong(&why))? });
     }
-    warnings.extend(lost_leases.warning(
-        "a lease or session, and will never expire here, unless you load them with --lease-ttl \
-         TIME",
-    ));
     warnings.extend(lost_flags.warning("flags, which are dropped"));
     warnings.extend(
         lost_scopes.warning(

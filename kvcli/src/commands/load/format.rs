@@ -79,8 +79,8 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
     };
     if matches!(format, Format::Etcd | Format::Consul) {
         byte_order_mark::skip(&mut sample).map_err(refuse)?;
-    } else if args.lease_ttl.is_some() {
-        return Err(refuse("--lease-ttl is only for exports of etcd and Consul".into()));
+    } else if args.lease_ttl.is_some() && (format == Format::Backup || args.csv.is_some()) {
+        return Err(refuse("--lease-ttl has no effect on a backup or on CSV".into()));
     }
     if sample.is_empty() {
         warnings.push("the input is empty".to_owned());
@@ -88,7 +88,7 @@ pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>
     let mut input = Cursor::new(sample).chain(rest.into_inner());
     let converted = match (format, &args.csv) {
         (Format::Text, Some(columns)) => Converted::csv(input, &columns.key, &columns.value)?,
-        (Format::Text, None) if args.redis => Converted::redis(input),
+        (Format::Text, None) if args.redis => Converted::redis(input, args.clone()),
         (Format::Text, None) => return Ok((Box::new(input), warnings)),
         (Format::Etcd, _) => {
             Converted::new(exports::etcd(input, args, &mut warnings)?.into_iter().map(Ok))

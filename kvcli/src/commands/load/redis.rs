@@ -1,21 +1,49 @@
-//! Parses the output of `redis-cli --csv`: strings in quotes, separated by commas. Bytes that are
-//! not printable have escapes as in C.
+//! Parses the output of `redis-cli --csv`: strings in quotes and numbers, separated by commas.
+//! Bytes that are not printable have escapes as in C.
 
 use std::io::{self, BufRead, Bytes, ErrorKind};
+use std::iter::Peekable;
 
 use crate::input::line_reader::UNTERMINATED;
 
+/// The length of the longest number of 64 bits, with its sign.
+const NUMBER_LEN_MAX: usize = 20;
+
 /// An iterator over the list of strings that `redis-cli --csv` has printed. An error of the kind
 /// `InvalidData` means that the input is not such a list.
-pub(super) struct Strings<R> {
-    input: Bytes<R>,
+pub(super) struct Strings<R: BufRead> {
+    input: Peekable<Bytes<R>>,
     /// The number of the current string, for error messages.
     count: u64,
 }
 
 impl<R: BufRead> Strings<R> {
     pub(super) fn new(input: R) -> Strings<R> {
-        Strings { input: input.bytes(), count: 0 }
+        Strings { input: input.bytes().peekable(), count: 0 }
+    }
+
+    /// Reads the number that follows the last string on its line, if there is one.
+    pub(super) fn number(&mut self) -> io::Result<Option<i64>> {
+        self.next_if(|byte| byte == b',');
+        let mut digits = String::new();
+        while let Some(digit) = self.next_if(|byte| byte == b'-' || byte.is_ascii_digit()) {
+            digits.push(digit.into());
+            if digits.len() > NUMBER_LEN_MAX {
+                break;
+            }
+        }
+        if self.input.peek().is_none() {
+            return self.invalid(&format!("is the last, and {UNTERMINATED}"));
+        }
+        match digits.parse() {
+            Ok(number) => Ok(Some(number)),
+            Err(_) if digits.is_empty() => Ok(None),
+            Err(_) => self.invalid("is followed by an invalid number"),
+        }
+    }
+
+    fn next_if(&mut self, is_wanted: impl Fn(u8) -> bool) -> Option<u8> {
+        self.input.next_if(|byte| byte.as_ref().is_ok_and(|byte| is_wanted(*byte)))?.ok()
     }
 
     fn invalid<T>(&self, why: &str) -> io::Result<T> {
