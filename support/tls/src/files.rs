@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -21,6 +21,7 @@ use rustls::{
 use crate::localhost::OrLocalhost;
 use crate::pem::{self, FileError, Trust};
 use crate::refusal::Refusal;
+use crate::self_signed::OrTrusted;
 use crate::socket::{Socket, server_name};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -87,28 +88,59 @@ impl Loaded {
         let trust = Trust::load(
             &files.ca,
             own.as_ref().filter(|_| files.cert == files.ca).map(|own| &own.cert[0]),
+            &signature_algorithms(),
         )?;
-        let verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), provider())
-                .with_crls(trust.lists.clone());
-        let verifier = verifier
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|_| FileError::bad_list(&files.ca))?;
-        let config = client_config(&verifier, own.as_ref(), &[&TLS13]);
+        let verifier = server_verifier(&files.ca, &trust, provider())?;
+        let config = client_config(or_localhost(&verifier), own.as_ref(), &[&TLS13]);
         Ok(Loaded { own, trust, verifier, config: Arc::new(config) })
     }
 }
 
+/// Returns a rustls configuration for a client of another product, such as etcd. Unlike a
+/// [`Client`], it accepts a server whose own certificate is in the file `ca`, and checks signatures
+/// with `algorithms`. `own` is the certificate to show and its key.
+///
+/// # Errors
+/// If a file cannot be read or is invalid, or the key does not belong to the certificate.
+#[doc(hidden)]
+pub fn foreign_config(
+    ca: &Path,
+    own: Option<(&Path, &Path)>,
+    algorithms: WebPkiSupportedAlgorithms,
+) -> Result<ClientConfig, FileError> {
+    let own = own.map(|(cert, key)| pem::own(cert, key, ca, &provider())).transpose()?;
+    let trust = Trust::load(ca, None, &algorithms)?;
+    let checking =
+        CryptoProvider { signature_verification_algorithms: algorithms, ..(*provider()).clone() };
+    let chains = or_localhost(&server_verifier(ca, &trust, Arc::new(checking))?);
+    let verifier = Arc::new(OrTrusted { chains, trusted: trust.certificates });
+    Ok(client_config(verifier, own.as_ref(), &[&TLS13, &TLS12]))
+}
+
+fn server_verifier(
+    ca: &Path,
+    trust: &Trust,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<WebPkiServerVerifier>, FileError> {
+    WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), provider)
+        .with_crls(trust.lists.clone())
+        .allow_unknown_revocation_status()
+        .build()
+        .map_err(|_| FileError::bad_list(ca))
+}
+
+fn or_localhost(verifier: &Arc<WebPkiServerVerifier>) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(OrLocalhost(Arc::clone(verifier)))
+}
+
 fn client_config(
-    verifier: &Arc<WebPkiServerVerifier>,
+    verifier: Arc<dyn ServerCertVerifier>,
     own: Option<&Arc<CertifiedKey>>,
     versions: &[&'static SupportedProtocolVersion],
 ) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(versions)
         .expect("ring has these versions");
-    let verifier = Arc::new(OrLocalhost(Arc::clone(verifier)));
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match own {
         None => builder.with_no_client_auth(),
@@ -174,7 +206,7 @@ impl Client {
     #[doc(hidden)]
     pub fn http_config(&self) -> ClientConfig {
         let loaded = &self.0.lock().unwrap_or_else(PoisonError::into_inner).loaded;
-        client_config(&loaded.verifier, loaded.own.as_ref(), &[&TLS13, &TLS12])
+        client_config(or_localhost(&loaded.verifier), loaded.own.as_ref(), &[&TLS13, &TLS12])
     }
 
     /// Starts TLS on an outgoing connection. The other side must have a certificate that names
@@ -378,6 +410,12 @@ pub fn exposed_key(path: &Path) -> Option<String> {
              600 {path}"
         )
     })
+}
+
+/// Returns the algorithms with which this crate checks signatures.
+#[doc(hidden)]
+pub fn signature_algorithms() -> WebPkiSupportedAlgorithms {
+    provider().signature_verification_algorithms
 }
 
 #[expect(

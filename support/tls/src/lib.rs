@@ -19,16 +19,21 @@
 
 mod certificate; // what a certificate says
 mod files; // the configuration of new connections
+mod key_kind; // names unsupported keys
 mod localhost; // one more name for the loopback addresses
 mod lookup; // from host names to socket addresses
 mod pem; // reading certificates, keys and revocation lists
 mod refusal; // error messages
+mod self_signed; // servers whose own certificate is trusted
 mod socket; // the connection
 #[cfg(test)]
 mod tests;
 
 pub use certificate::{Certificate, NODE_UNIT};
-pub use files::{Client, Files, Node, Versions, expiry_warning, exposed_key};
+pub use files::{
+    Client, Files, Node, Versions, expiry_warning, exposed_key, foreign_config,
+    signature_algorithms,
+};
 pub use lookup::{look_up, look_up_all};
 pub use pem::{FileError, Revocations, certificates};
 pub use refusal::Refusal;

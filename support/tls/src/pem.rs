@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
@@ -15,6 +15,7 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Version};
 
 use crate::certificate::Certificate;
+use crate::key_kind::REMEDY;
 
 /// The error for a certificate, key or CA file that cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -101,9 +102,13 @@ pub(crate) fn own(
              -inform der -in FILE",
         )
     })?;
-    let unsupported = "this kind of key cannot be used. Make one of ECDSA with the curve P-256 or \
-                       P-384, Ed25519, or RSA with 2048 to 4096 bits";
-    let signer = provider.key_provider.load_private_key(der).map_err(|_| bad_key(unsupported))?;
+    let signer = provider.key_provider.load_private_key(der).map_err(|_| {
+        let algorithms = &provider.signature_verification_algorithms;
+        match all.iter().map(|der| parsed(der)).find(|one| !one.can_sign_with(algorithms)) {
+            Some(certificate) => certificate.unsupported_key(key),
+            None => FileError::new(key, format!("this kind of key cannot be used. {REMEDY}")),
+        }
+    })?;
     let place = all.iter().position(|der| {
         signer.public_key().is_some_and(|public| *public == *parsed(der).public_key())
     });
@@ -145,23 +150,29 @@ pub(crate) fn own(
 /// The trusted CAs and their revocation lists.
 pub(crate) struct Trust {
     pub(crate) roots: Arc<RootCertStore>,
+    /// The certificates from which `roots` were made.
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
     pub(crate) lists: Vec<CertificateRevocationListDer<'static>>,
     pub(crate) revoked: Revocations,
 }
 
 impl Trust {
     /// Loads the CAs and revocation lists from a file. `own` is this side's certificate, if it is
-    /// in the same file. It must not act as a CA.
-    pub(crate) fn load(path: &Path, own: Option<&CertificateDer<'_>>) -> Result<Trust, FileError> {
+    /// in the same file. It must not act as a CA. One CA at least must have a key for `algorithms`.
+    pub(crate) fn load(
+        path: &Path,
+        own: Option<&CertificateDer<'_>>,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> Result<Trust, FileError> {
         let mut roots = RootCertStore::empty();
         // Only the first list of a CA is consulted, and operators append newer ones.
         let lists: Vec<_> = read(path)?.into_iter().rev().collect();
         let mut revoked = Revocations::default();
         revoked.add(path, &lists)?;
-        for ca in
-            certificates(path)?.into_iter().filter(|der| Some(der) != own && !revoked.contains(der))
-        {
-            roots.add(ca).map_err(|_| FileError::damaged(path))?;
+        let mut certificates = certificates(path)?;
+        certificates.retain(|der| Some(der) != own && !revoked.contains(der));
+        for ca in &certificates {
+            roots.add(ca.clone()).map_err(|_| FileError::damaged(path))?;
         }
         if roots.is_empty() {
             return Err(FileError::new(
@@ -170,7 +181,10 @@ impl Trust {
                  FILE",
             ));
         }
-        Ok(Trust { roots: Arc::new(roots), lists, revoked })
+        if !certificates.iter().any(|ca| parsed(ca).has_key_for(algorithms)) {
+            return Err(parsed(&certificates[0]).unsupported_key(path));
+        }
+        Ok(Trust { roots: Arc::new(roots), certificates, lists, revoked })
     }
 }
 

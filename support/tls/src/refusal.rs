@@ -4,6 +4,8 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
+use crate::key_kind::REMEDY;
+
 /// The reason why a TLS handshake has failed, as a message in which "it" is the other side.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
@@ -95,6 +97,12 @@ fn describe_alert(alert: AlertDescription) -> String {
     let why = match alert {
         AlertDescription::CertificateRequired => {
             return "it requires a certificate: set --tls".to_owned();
+        }
+        AlertDescription::HandshakeFailure => {
+            return format!(
+                "it has no kind of key or cipher in common with this side. Its key may be one \
+                 that cannot be used, such as ECDSA with P-521 or Ed448. {REMEDY}"
+            );
         }
         AlertDescription::CertificateExpired => "has expired, or is not valid yet",
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {

@@ -573,3 +573,43 @@ fn a_certificate_for_localhost_is_accepted_at_the_ipv4_and_ipv6_loopback_address
         assert!(answer(files, host).contains(why), "{host}: {why}");
     }
 }
+
+/// Makes a self-signed certificate for `n1` that is marked as a CA, as `openssl req -x509` does.
+fn self_signed(ca: &Ca, purposes: &[Purpose], days: [i64; 2]) -> Files {
+    let mut params = params("n1", purposes, days);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().unwrap();
+    ca.write(&params.self_signed(&key).unwrap().pem(), &key)
+}
+
+/// Returns whether a client of another product that trusts the file `trusted` accepts `server`.
+fn foreign_client_accepts(trusted: &Path, host: &'static str, server: &Files) -> bool {
+    let algorithms = crate::signature_algorithms();
+    let config = crate::foreign_config(trusted, None, algorithms).unwrap();
+    let mut client =
+        rustls::ClientConnection::new(config.into(), host.try_into().unwrap()).unwrap();
+    let mut server = rustls::ServerConnection::new(node(server).http_config().into()).unwrap();
+    let mut bytes = Vec::new();
+    client.write_tls(&mut bytes).unwrap();
+    server.read_tls(&mut &bytes[..]).unwrap();
+    server.process_new_packets().unwrap();
+    bytes.clear();
+    server.write_tls(&mut bytes).unwrap();
+    client.read_tls(&mut &bytes[..]).unwrap();
+    client.process_new_packets().is_ok() && !client.is_handshaking()
+}
+
+#[test]
+fn a_self_signed_server_is_accepted_only_if_it_is_trusted_valid_and_has_the_dialled_name() {
+    let ca = Ca::new();
+    let good = self_signed(&ca, &[], [-1, 1]);
+    assert!(foreign_client_accepts(&good.cert, "n1", &good));
+    assert!(!foreign_client_accepts(&good.cert, "n2", &good));
+    assert!(!foreign_client_accepts(&good.cert, "n1", &self_signed(&ca, &[], [-1, 1])));
+    for (purposes, days) in
+        [(&BOTH[..], [-2, -1]), (&BOTH, [1, 2]), (&[Purpose::ClientAuth], [-1, 1])]
+    {
+        let bad = self_signed(&ca, purposes, days);
+        assert!(!foreign_client_accepts(&bad.cert, "n1", &bad), "{purposes:?} {days:?}");
+    }
+}
