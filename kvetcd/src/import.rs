@@ -7,6 +7,7 @@
 mod grpc; // calls to etcd
 mod keys; // writes the keys in their order
 mod leases; // grants the leases, and keeps them alive
+mod p521; // the signatures of `etcd --auto-tls`
 mod source; // what etcd has
 mod target; // what the cluster has
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper::client::conn::http2::{self, SendRequest};
@@ -13,11 +13,12 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tonic::{Code, Status};
 
-use super::Options;
+use super::{Options, p521};
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 
 /// The length of the prefix of a gRPC message: one byte for the compression flag, and four for the
@@ -26,12 +27,19 @@ const PREFIX_LEN: usize = 5;
 const NO_ANSWER: &str = "no answer within --timeout";
 const NO_GRPC: &str = "no answer in gRPC: check the port, http or https, and --source-cert";
 
+/// How often one call logs in again. A token may expire before its call has reached etcd.
+const LOGINS_MAX: usize = 3;
+/// The end of etcd's error for a token from before a change of its users or roles.
+const OUTDATED_TOKEN: &str = "revision of auth store is old";
+
 type Sender = SendRequest<Full<Bytes>>;
 
 pub(super) struct Etcd {
     url: String,
     sender: Sender,
-    token: Option<String>,
+    /// The name and password of `--source-user`.
+    user: Option<AuthenticateRequest>,
+    token: Mutex<Option<String>>,
     timeout: Duration,
 }
 
@@ -39,31 +47,66 @@ impl Etcd {
     /// Connects to the etcd that is being imported, and logs in if `--source-user` is set.
     pub(super) async fn connect(options: &Options) -> Result<Etcd> {
         let sender = timeout(options.timeout, dial(options)).await.context(NO_ANSWER)??;
-        let mut etcd =
-            Etcd { url: options.source.clone(), sender, token: None, timeout: options.timeout };
-        if let Some(user) = &options.source_user {
+        let split = |user: &String| {
             let (name, password) =
                 user.split_once(':').context("write --source-user as NAME:PASSWORD")?;
-            let request = AuthenticateRequest { name: name.into(), password: password.into() };
-            let response: AuthenticateResponse = etcd.call("Auth/Authenticate", &request).await?;
-            etcd.token = Some(response.token);
-        }
+            anyhow::Ok(AuthenticateRequest { name: name.into(), password: password.into() })
+        };
+        let etcd = Etcd {
+            url: options.source.clone(),
+            sender,
+            user: options.source_user.as_ref().map(split).transpose()?,
+            token: Mutex::default(),
+            timeout: options.timeout,
+        };
+        etcd.log_in(None).await?;
         Ok(etcd)
     }
 
-    /// Calls a method such as `KV/Range`.
+    /// Gets a token in place of `expired`, unless another call has done that already.
+    async fn log_in(&self, expired: Option<&str>) -> Result<()> {
+        let mut token = self.token.lock().await;
+        if let Some(user) = self.user.as_ref().filter(|_| token.as_deref() == expired) {
+            let response = self.send("Auth/Authenticate", user, None).await?;
+            let response: AuthenticateResponse = response.map_err(explain)?;
+            *token = Some(response.token);
+        }
+        Ok(())
+    }
+
+    /// Calls a method such as `KV/Range`, and logs in again if the token has expired.
     pub(super) async fn call<R: Message + Default>(
         &self,
         method: &str,
         request: &impl Message,
     ) -> Result<R> {
+        let mut logins_left = LOGINS_MAX;
+        loop {
+            let token = self.token.lock().await.clone();
+            match self.send(method, request, token.as_deref()).await? {
+                Err(status) if is_expired(&status) && logins_left > 0 => {
+                    logins_left -= 1;
+                    self.log_in(token.as_deref()).await?;
+                }
+                response => return response.map_err(explain),
+            }
+        }
+    }
+
+    /// Makes one call. The inner error is etcd's answer, and the outer one says why there is none.
+    async fn send<R: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+        token: Option<&str>,
+    ) -> Result<Result<R, Status>> {
         let mut body = vec![0];
         body.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
         request.encode(&mut body)?;
         let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.url))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
-        if let Some(token) = &self.token {
+        if let Some(token) = token {
             request = request.header("token", token);
         }
         let request = request.body(body.into())?;
@@ -75,13 +118,23 @@ impl Etcd {
             timeout(self.timeout, exchange).await.context(NO_ANSWER)?.context(NO_GRPC)?;
         let status = Status::from_header_map(body.trailers().unwrap_or(&headers));
         let status = status.context(NO_GRPC)?;
-        match status.code() {
-            Code::Ok => Ok(R::decode(body.to_bytes().get(PREFIX_LEN..).context(NO_GRPC)?)?),
-            Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
-                bail!("{}. Log in as root, with --source-user or --source-cert", status.message())
-            }
-            _ => bail!("{}", status.message()),
+        if status.code() != Code::Ok {
+            return Ok(Err(status));
         }
+        Ok(Ok(R::decode(body.to_bytes().get(PREFIX_LEN..).context(NO_GRPC)?)?))
+    }
+}
+
+fn is_expired(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated || status.message().ends_with(OUTDATED_TOKEN)
+}
+
+fn explain(status: Status) -> anyhow::Error {
+    match status.code() {
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
+            anyhow!("{}. Log in as root, with --source-user or --source-cert", status.message())
+        }
+        _ => anyhow!("{}", status.message()),
     }
 }
 
@@ -90,7 +143,7 @@ async fn dial(options: &Options) -> Result<Sender> {
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let own = options.source_cert.as_deref().zip(options.source_key.as_deref());
     let config = match (url.scheme_str(), &options.source_ca) {
-        (Some("https"), Some(ca)) => Some(tls::Client::load(ca, own)?.http_config()),
+        (Some("https"), Some(ca)) => Some(tls::foreign_config(ca, own, *p521::ALGORITHMS)?),
         (Some("http"), None) => None,
         _ => bail!("an https URL and --source-ca need each other"),
     };
@@ -99,7 +152,18 @@ async fn dial(options: &Options) -> Result<Sender> {
     let Some(mut config) = config else { return begin_http2(tcp).await };
     config.alpn_protocols = vec![b"h2".to_vec()];
     let tls = TlsConnector::from(Arc::new(config)).connect(host.to_owned().try_into()?, tcp);
-    begin_http2(tls.await.context("TLS has failed: check --source-ca and --source-cert")?).await
+    begin_http2(tls.await.map_err(explain_tls)?).await
+}
+
+fn explain_tls(error: std::io::Error) -> anyhow::Error {
+    let reason = match error.downcast::<tokio_rustls::rustls::Error>() {
+        Ok(error) => tls::Refusal::from(error).0.replace("file of --tls", "file of --source-ca"),
+        Err(error) => error.to_string(),
+    };
+    anyhow!(
+        "TLS has failed: {}. Check --source-ca and --source-cert",
+        reason.replace("--tls", "--source-cert")
+    )
 }
 
 async fn begin_http2(
@@ -109,4 +173,68 @@ async fn begin_http2(
     let (sender, connection) = handshake.await.context(NO_GRPC)?;
     tokio::spawn(connection);
     Ok(sender)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use futures_util::future::try_join_all;
+    use hyper::body::Incoming;
+    use hyper::server::conn::http2::Builder;
+    use hyper::service::service_fn;
+
+    use super::*;
+
+    /// Connects to a mock of etcd whose tokens count from 1, and which refuses those below
+    /// `first_valid` with `refusal`.
+    async fn mock(first_valid: usize, refusal: Status) -> Etcd {
+        let login_count = AtomicUsize::new(0);
+        let respond = move |request: Request<Incoming>| {
+            let token = request.headers().get("token").map(|token| token.to_str().unwrap());
+            let (token, status) = match token.map(|token| token.parse::<usize>().unwrap()) {
+                None => (login_count.fetch_add(1, Relaxed) + 1, Status::ok("")),
+                Some(token) if token < first_valid => (token, refusal.clone()),
+                Some(token) => (token, Status::ok("")),
+            };
+            let message = AuthenticateResponse { header: None, token: token.to_string() };
+            let body = [vec![0; PREFIX_LEN], message.encode_to_vec()].concat();
+            let response = status.into_http::<()>().map(|()| Full::<Bytes>::from(body));
+            std::future::ready(Ok::<_, Infallible>(response))
+        };
+        let (ours, theirs) = tokio::io::duplex(1 << 16);
+        let server = Builder::new(TokioExecutor::new());
+        tokio::spawn(server.serve_connection(TokioIo::new(theirs), service_fn(respond)));
+        Etcd {
+            url: "http://localhost".to_owned(),
+            sender: begin_http2(ours).await.unwrap(),
+            user: Some(AuthenticateRequest::default()),
+            token: Mutex::default(),
+            timeout: Duration::from_secs(600),
+        }
+    }
+
+    /// Makes several calls at once, and returns the tokens with which they have succeeded.
+    async fn accepted_tokens(etcd: Etcd) -> Result<Vec<String>> {
+        etcd.log_in(None).await?;
+        let calls = (0..3).map(|_| etcd.call::<AuthenticateResponse>("KV/Range", &()));
+        Ok(try_join_all(calls).await?.into_iter().map(|response| response.token).collect())
+    }
+
+    #[tokio::test]
+    async fn calls_whose_token_has_expired_share_one_new_login() {
+        for refusal in [Status::unauthenticated(""), Status::invalid_argument(OUTDATED_TOKEN)] {
+            assert_eq!(accepted_tokens(mock(2, refusal).await).await.unwrap(), ["2"; 3]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_call_fails_if_etcd_refuses_every_new_token() {
+        let etcd = mock(usize::MAX, Status::unauthenticated("invalid auth token")).await;
+        assert!(
+            accepted_tokens(etcd).await.unwrap_err().to_string().contains("invalid auth token")
+        );
+    }
 }

@@ -188,6 +188,35 @@ fn an_import_logs_in_with_tls_or_a_password_and_refuses_a_cluster_with_lower_rev
 }
 
 #[test]
+fn an_import_reaches_an_etcd_with_a_self_signed_certificate_and_names_a_key_that_it_cannot_use() {
+    let name = "an_import_reaches_an_etcd_with_a_self_signed_certificate";
+    if host::lacks("etcd", name) || host::lacks("openssl", name) {
+        return;
+    }
+    let cluster = restored();
+    let ip = unique::loopback().to_string();
+    let kinds =
+        [("rsa", "rsa:2048"), ("p521", "ec -pkeyopt ec_paramgen_curve:P-521"), ("ed448", "ed448")];
+    for (name, kind) in kinds {
+        let files = format!("-nodes -keyout {name}.key -out {name}.crt -config /dev/null");
+        let fields = format!("-addext subjectAltName=IP:{ip} -addext basicConstraints=CA:TRUE");
+        run(&cluster, &format!("openssl req -x509 -newkey {kind} -subj /CN=etcd {files} {fields}"));
+    }
+    let url = format!("https://{ip}:7381");
+    for (own, other) in [("rsa", "p521"), ("p521", "rsa")] {
+        let files = format!("--cert-file={own}.crt --key-file={own}.key");
+        let args = format!("--listen-client-urls=http://{ip}:7379,{url} {files}");
+        let _etcd = Server::etcd_with(&cluster, &ip, &args);
+        let trusting = |name| import(&cluster, &url, &format!("--source-ca {name}.crt"));
+        trusting(own).expect_code(0);
+        trusting(other).expect_code(1).expect_output(&["TLS has failed"]);
+    }
+    for args in ["ed448.crt", "rsa.crt --source-cert ed448.crt --source-key ed448.key"] {
+        import(&cluster, &url, &format!("--source-ca {args}")).expect_output(&["Ed448", "P-256"]);
+    }
+}
+
+#[test]
 fn commands_that_are_given_a_snapshot_of_etcd_explain_how_to_import_it() {
     if host::lacks("etcd", "commands_that_are_given_a_snapshot_of_etcd_explain_how_to_import_it") {
         return;
