@@ -16,7 +16,7 @@ use tokio::time::{Duration, Instant, sleep, timeout};
 
 use crate::errors::{Error, Result};
 use crate::gateway::RETRY_PAUSE;
-use crate::limits::{CALL_BYTES, OVERSIZE_BYTES_MAX, SHORT_LEN_MAX};
+use crate::limits::{CALL_BYTES, SHORT_LEN_MAX};
 use crate::shares::{Account, Share};
 use crate::users::Peer;
 
@@ -25,6 +25,8 @@ use crate::users::Peer;
 pub(crate) struct Buffers {
     wait_max: Duration,
     unread_max: Duration,
+    /// The memory limit of the response that exceeds its quota.
+    oversize_bytes: usize,
     /// A semaphore with one permit, whose holder is the only response that may exceed its memory
     /// quota.
     oversize: Arc<Semaphore>,
@@ -67,13 +69,18 @@ pub(crate) struct Unsent {
 impl Buffers {
     /// Creates the shared memory accounting for replies or for watch events. A response waits at
     /// most `wait_max` for memory. While others wait, a client may leave a response unread for
-    /// `unread_max`.
-    pub(crate) fn new(wait_max: Duration, unread_max: Duration) -> Arc<Buffers> {
+    /// `unread_max`. One response at a time may take up to `oversize_bytes` beyond its quota.
+    pub(crate) fn new(
+        wait_max: Duration,
+        unread_max: Duration,
+        oversize_bytes: usize,
+    ) -> Arc<Buffers> {
         let oversize = Arc::new(Semaphore::new(1));
         let smallest_waiter_bytes = usize::MAX.into();
         Arc::new(Buffers {
             wait_max,
             unread_max,
+            oversize_bytes,
             oversize,
             oversize_peer: AtomicU64::new(0),
             unsent: Mutex::default(),
@@ -96,8 +103,7 @@ impl Buffers {
             for (since, buffer) in self.unsent.lock().values() {
                 let is_oversize = self.oversize.available_permits() == 0
                     && self.oversize_peer.load(Relaxed) == buffer.peer.id;
-                let held =
-                    if is_oversize { OVERSIZE_BYTES_MAX } else { buffer.share.account.held() };
+                let held = if is_oversize { usize::MAX } else { buffer.share.account.held() };
                 if smallest_waiter_bytes.max(CALL_BYTES) < held / 2
                     && self.unread_max < since.elapsed()
                 {
@@ -113,8 +119,9 @@ impl Buffer {
     /// and call `recover`.
     pub(crate) fn grow(&mut self, len: usize) -> Result<()> {
         self.len += len;
-        if self.len > OVERSIZE_BYTES_MAX {
-            let message = "kvetcd: the reply is too large for gRPC: read with a limit";
+        if self.len > self.all.oversize_bytes {
+            let message = "kvetcd: the reply is too large for the gateway's memory or for gRPC: \
+                           read with a limit";
             return Err(Error::Other(tonic::Code::ResourceExhausted, message.into()));
         }
         let is_covered = self.len <= SHORT_LEN_MAX || self.oversize.is_some();
@@ -190,7 +197,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_one_response_may_exceed_the_memory_limit_and_waiting_responses_hold_no_memory() {
-        let all = Buffers::new(Duration::ZERO, Duration::MAX);
+        let all = Buffers::new(Duration::ZERO, Duration::MAX, 1000 * MIB);
         let user = Account::root(4 * MIB);
         let peer = Arc::new(crate::users::tests::peer([127, 0, 0, 1]));
         let [mut lone, mut second] = [(); 2].map(|()| all.open(&user, &peer));
@@ -198,7 +205,7 @@ mod tests {
         assert_eq!([second.grow(2 * MIB), second.grow(MIB)], [Ok(()), Err(Error::NoMemory)]);
         assert_eq!(user.held(), 0);
         assert_eq!(second.recover(Error::NoMemory).await, Err(Error::TooManyRequests));
-        assert!(lone.grow(OVERSIZE_BYTES_MAX).is_err());
+        assert!(lone.grow(1).is_err());
         drop(lone);
         assert_eq!([second.recover(Error::NoMemory).await, second.grow(MIB)], [Ok(()), Ok(())]);
         let _fits_after_all = second.with(());

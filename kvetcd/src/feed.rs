@@ -20,9 +20,7 @@ use tokio::time::sleep;
 use crate::buffers::{Buffer, Buffered};
 use crate::errors::{Error, Result};
 use crate::gateway::RETRY_PAUSE;
-use crate::limits::{
-    CHUNK_LEN, FEED_BYTES, FEED_EVENTS_BYTES_MAX, FEED_PAGES_BYTES_MAX, WATCHER_BYTES,
-};
+use crate::limits::{CHUNK_LEN, FEED_BYTES, FEED_EVENTS_BYTES_MAX, WATCHER_BYTES};
 use crate::shares::Share;
 use crate::users::{Caller, User};
 
@@ -295,7 +293,7 @@ impl Feed {
         while Arc::strong_count(&self) > 1 {
             let feeds = self.user.gateway.metrics.feeds.get().try_into().unwrap_or(u32::MAX);
             let wait_ms = Some(if is_behind { 0 } else { feeds.clamp(WAIT_MS_MIN, WAIT_MS_MAX) });
-            let bytes_max = Some(FEED_PAGES_BYTES_MAX / feeds);
+            let bytes_max = Some(self.user.gateway.quotas.feed_pages_bytes / feeds);
             let read = EventsRead { wait_ms, bytes_max, ..self.topic.after(since) };
             match self.user.clerk.events(read).await.map_err(Error::from) {
                 Ok(page) => {

@@ -24,6 +24,7 @@ use crate::log;
 use crate::messages::ResponseHeader;
 use crate::metrics::Metrics;
 use crate::options::Options;
+use crate::quotas::Quotas;
 
 /// How often the nodes are asked for their status.
 const POLL: Duration = Duration::from_secs(1);
@@ -35,6 +36,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Gateway {
     pub(crate) options: Options,
+    pub(crate) quotas: Quotas,
     pub(crate) metrics: Metrics,
     /// The client of the cluster that uses the gateway's own credentials.
     pub(crate) clerk: AsyncClerk,
@@ -74,15 +76,26 @@ pub(crate) enum WithoutLeader {
 }
 
 impl Gateway {
-    pub(crate) fn new(options: Options) -> anyhow::Result<Gateway> {
+    /// Creates a gateway that may use `memory_bytes`. Fails if those are too few.
+    pub(crate) fn new(options: Options, memory_bytes: u64) -> anyhow::Result<Gateway> {
+        let quotas = Quotas::new(memory_bytes, options.max_buffer_bytes)?;
         let name = options.advertise.first().cloned().unwrap_or(options.listen.to_string());
         Ok(Gateway {
             clerk: start_clerk(&options.cluster.endpoints, options.clerk()?)?,
             // Unread replies give way early enough for those that wait behind them.
-            replies: Buffers::new(options.client_timeout, options.client_timeout / 3),
-            events: Buffers::new(options.client_timeout, UNREAD_EVENTS_MAX),
+            replies: Buffers::new(
+                options.client_timeout,
+                options.client_timeout / 3,
+                quotas.oversize_reply_bytes,
+            ),
+            events: Buffers::new(
+                options.client_timeout,
+                UNREAD_EVENTS_MAX,
+                quotas.oversize_events_bytes,
+            ),
             snapshots: Semaphore::new(SNAPSHOTS_MAX),
             options,
+            quotas,
             metrics: Metrics::new(),
             member_id: member_id(&name),
             revision: AtomicU64::new(0),

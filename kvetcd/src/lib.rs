@@ -19,6 +19,7 @@ mod limits; // limits, with their reasons
 pub mod messages; // requests and responses
 mod metrics; // what Prometheus reads
 mod options; // the command line
+mod quotas; // the limits that follow from the memory
 mod server; // sockets, TLS and HTTP
 mod shares; // divides memory and connections
 mod users; // callers and their clients of the cluster

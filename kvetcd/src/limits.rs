@@ -1,4 +1,4 @@
-//! Limits of a gateway, with their reasons.
+//! Limits of a gateway, with their reasons. `quotas` lowers some of them to fit the memory.
 
 use std::time::Duration;
 
@@ -13,6 +13,18 @@ pub(crate) const OPEN_MESSAGE_LEN_MAX: usize = 4 << 10;
 /// The limit of values in a JSON request. Each takes up to 700 bytes when parsed. It is enough for
 /// the largest transaction with all its fields.
 pub(crate) const JSON_VALUES_MAX: usize = 16 * wire::limits::TXN_ITEMS_MAX;
+
+/// The least memory with which a gateway starts. Its quotas then still admit the longest request.
+pub(crate) const MEMORY_BYTES_MIN: u64 = 128 << 20;
+/// The memory that no quota gets. It is for the program, for the one request that is being parsed,
+/// and for what the allocator keeps.
+pub(crate) const FIXED_BYTES: usize = 48 << 20;
+/// The highest default of `--max-buffer-bytes`.
+pub(crate) const BUFFER_BYTES_DEFAULT_MAX: usize = 1 << 30;
+/// The memory counted for each connection: the buffers of TLS and HTTP, and the head of a request.
+pub(crate) const CONNECTION_BYTES: usize = 96 << 10;
+/// The memory counted for each access token in use, whose client has buffers for its nodes.
+pub(crate) const TOKEN_BYTES: usize = 512 << 10;
 
 /// The maximum number of client connections. They are also limited to three quarters of the file
 /// descriptors, and a single IP address may use only half of the limit.

@@ -85,10 +85,10 @@ pub(crate) struct Options {
     #[arg(long, env = "KVETCD_PROGRESS_INTERVAL", value_name = "TIME", value_parser = time)]
     #[arg(default_value = "5s")]
     pub(crate) progress_interval: Duration,
-    /// Memory for requests, replies and watchers. A single larger reply may exceed it
+    /// Memory for requests, replies and watchers. A single larger reply may exceed it [default:
+    /// about a quarter of the memory, and 1GiB at most]
     #[arg(long, env = "KVETCD_MAX_BUFFER_BYTES", value_name = "SIZE", value_parser = size)]
-    #[arg(default_value = "1GiB")]
-    pub(crate) max_buffer_bytes: usize,
+    pub(crate) max_buffer_bytes: Option<usize>,
     /// The most operations in each list of a transaction. All its lists together have 2048 at most
     #[arg(long, env = "KVETCD_MAX_TXN_OPS", value_name = "N", value_parser = txn_ops)]
     #[arg(default_value = "128")]

@@ -32,8 +32,8 @@ use self::certificates::Certificates;
 use self::unread::{Limited, Unread};
 use crate::gateway::{Gateway, RETRY_PAUSE, Replaced, WithoutLeader};
 use crate::limits::{
-    CONNECTION_WINDOW_LEN, CONNECTIONS_MAX, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
-    NEW_CONNECTIONS_MAX, OPEN_BYTES_MAX, PROBE_AFTER_S, STREAM_WINDOW_LEN, STREAMS_MAX,
+    CONNECTION_WINDOW_LEN, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
+    NEW_CONNECTIONS_MAX, PROBE_AFTER_S, STREAM_WINDOW_LEN, STREAMS_MAX,
 };
 use crate::log;
 use crate::options::Options;
@@ -80,15 +80,16 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     // The sandbox of the systemd unit forbids it.
     let files_max = setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard);
-    let gateway = Arc::new(Gateway::new(options)?);
+    let memory_bytes = cli::memory_limit().map_or(u64::MAX, |(bytes, _)| bytes);
+    let gateway = Arc::new(Gateway::new(options, memory_bytes)?);
     let server = Arc::new(Server {
         gateway: gateway.clone(),
         users: Users::new(&gateway)?,
         certificates: gateway.options.served_files().map(Certificates::load).transpose()?,
         http: http(),
-        connections: Account::root(CONNECTIONS_MAX.min((files_max / 4 * 3).try_into()?)),
+        connections: Account::root(gateway.quotas.connections.min((files_max / 4 * 3).try_into()?)),
         new_connections: Account::root(NEW_CONNECTIONS_MAX),
-        open_memory: Account::root(OPEN_BYTES_MAX),
+        open_memory: Account::root(gateway.quotas.open_bytes),
     });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -99,6 +100,7 @@ pub(crate) async fn run(options: Options) -> Result<()> {
         "serving {scheme}://{address} for {}",
         gateway.options.cluster.endpoints.join(",")
     ));
+    log(gateway.quotas);
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     tokio::spawn(server.clone().run_background_tasks());
     tokio::spawn(server.clone().warn_before_expiry(gateway.options.clerk()?.tls));

@@ -20,7 +20,7 @@ use crate::buffers::Buffer;
 use crate::errors::{Error, Result};
 use crate::feed::Feeds;
 use crate::gateway::Gateway;
-use crate::limits::{TOKEN_RECHECK, TOKENS_MAX};
+use crate::limits::TOKEN_RECHECK;
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::shares::Account;
 
@@ -86,7 +86,7 @@ struct KnownUser {
 
 impl Users {
     pub(crate) fn new(gateway: &Arc<Gateway>) -> anyhow::Result<Users> {
-        let memory = Account::root(gateway.options.max_buffer_bytes);
+        let memory = Account::root(gateway.quotas.buffer_bytes);
         let own = User::new(gateway, gateway.options.clerk()?, gateway.clerk.clone(), &memory);
         Ok(Users { own, memory, known: Mutex::default() })
     }
@@ -123,7 +123,7 @@ impl Users {
             return Ok(user);
         }
         let mut known = self.known.lock();
-        if known.len() >= TOKENS_MAX {
+        if known.len() >= self.own.gateway.quotas.tokens {
             let idle = known.iter().filter(|(_, known)| Arc::strong_count(&known.user) == 1);
             let (&oldest, _) =
                 idle.min_by_key(|(_, known)| known.used).ok_or(Error::TooManyRequests)?;
@@ -296,6 +296,7 @@ pub(crate) mod tests {
     use wire::{Role, UserOp};
 
     use super::*;
+    use crate::limits::TOKENS_MAX;
 
     pub(crate) fn peer(ip: [u8; 4]) -> Peer {
         let close = Notify::new();
@@ -312,7 +313,7 @@ pub(crate) mod tests {
         let cluster = ::tests::Cluster::start(1);
         let args =
             ["", "--endpoints", &cluster.endpoints(), "--timeout", ::tests::cli::LONG_TIMEOUT];
-        let gateway = Gateway::new(crate::options::Options::parse_from(args)).unwrap();
+        let gateway = Gateway::new(crate::options::Options::parse_from(args), u64::MAX).unwrap();
         let users = Users::new(&Arc::new(gateway)).unwrap();
         for token in (0..count).map(token) {
             let name = &token.0;

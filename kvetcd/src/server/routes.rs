@@ -371,7 +371,7 @@ fn metrics(Server { gateway, users, connections, certificates, .. }: &Server) ->
         ("connections", "Open connections of clients", connections.held() as u64),
         ("tokens", "Tokens that have a client of the cluster", users.token_count() as u64),
         ("buffer_bytes", "Memory of requests, replies and watchers", users.memory.held() as u64),
-        ("max_buffer_bytes", "The limit of that", gateway.options.max_buffer_bytes as u64),
+        ("max_buffer_bytes", "The limit of that", gateway.quotas.buffer_bytes as u64),
     ];
     gauges.extend(certificates.iter().map(|served| {
         ("certificate_expiry_timestamp_seconds", "When --tls expires", served.expiry_s())

@@ -11,14 +11,49 @@ use tonic::Code;
 use crate::client::{PLAIN, Streams, frame};
 use crate::server::{Server, all_keys, fill, start};
 
-#[test]
-fn an_address_gets_half_of_the_connection_limit_at_most() {
+/// Returns a command that runs a gateway under the option `limit` of `ulimit`.
+fn limited(limit: &str) -> std::process::Command {
+    let mut command = launcher::command("sh");
+    let script = format!(r#"ulimit {limit}; exec "$0" "$@""#);
+    command.args(["-c", &script, env!("CARGO_BIN_EXE_kvetcd")]);
+    command
+}
+
+fn start_limited(limit: &str) -> (Cluster, Server) {
     let cluster = Cluster::start(1);
     let host = unique::loopback().to_string();
-    let mut command = launcher::command("sh");
-    command.args(["-c", r#"ulimit -n 80; exec "$0" "$@""#, env!("CARGO_BIN_EXE_kvetcd")]);
+    let mut command = limited(limit);
     command.args(["--listen", &format!("{host}:7379"), "--endpoints", &cluster.endpoints()]);
+    command.args(["--timeout", tests::cli::LONG_TIMEOUT]);
     let gateway = Server::start(command, &host, &cluster);
+    (cluster, gateway)
+}
+
+#[test]
+fn a_gateway_with_less_than_its_least_memory_does_not_start() {
+    let refused = tests::CommandOutput::run(limited("-d 100000"), b"");
+    refused.expect_code(78).expect_output(&["needs 128"]);
+}
+
+#[test]
+fn a_gateway_with_its_least_memory_survives_clients_that_all_read_more_than_that() {
+    let (cluster, gateway) = start_limited("-d 131072");
+    fill(&cluster, 50, 1_400_000);
+    let error = gateway.call("kv/range", all_keys(json!({}))).unwrap_err();
+    assert!(error.contains("read with a limit"), "{error}");
+    std::thread::scope(|scope| {
+        for _ in 0..90 {
+            // It may be refused as busy, or closed for reading too slowly.
+            scope.spawn(|| gateway.call("kv/range", json!({"key": "k00"})).is_ok());
+        }
+    });
+    gateway.wait_for_metric("buffer_bytes", 0);
+    gateway.put("k", &"v".repeat(1_400_000)).unwrap();
+}
+
+#[test]
+fn an_address_gets_half_of_the_connection_limit_at_most() {
+    let (_cluster, gateway) = start_limited("-n 80");
     gateway.wait_for_metric("connections", 1);
     let _streams = [(); 30].map(|()| gateway.watch(json!({"key": "k"})));
     assert_eq!(gateway.get("k").unwrap_err(), "ended");

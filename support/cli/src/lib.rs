@@ -2,6 +2,7 @@
 
 mod duration; // times with a unit
 mod escape; // bytes as text that is safe to print
+mod memory; // how much memory a process may use
 mod new_file; // a file that appears only when it is complete
 mod pages; // manual pages and completions
 mod panics; // the exit code of a bug
@@ -16,6 +17,7 @@ pub mod words; // splits a line into words, and joins words
 
 pub use duration::parse_duration;
 pub use escape::escape;
+pub use memory::memory_limit;
 pub use new_file::{NewFile, NewFileError};
 pub use pages::write_pages_if_asked;
 pub use panics::exit_70_on_panic;
