@@ -146,7 +146,9 @@ pub(crate) fn check_repaired(world: &mut World, node: usize) {
             let is_harmless = |notice: &Notice| matches!(notice, Notice::TailCut { .. });
             copy.end() == store.end() && copy.take_notices().iter().all(is_harmless)
         });
-    if opens_whole && !running.status().setup.refilling && !running.raft().has_cut() {
+    // Peers send no log ends to an older program, so only the next term ends its cut.
+    let has_cut = running.raft().has_cut() && (wire::LEVEL_0_5 <= host.program || !world.calm);
+    if opens_whole && !running.status().setup.refilling && !has_cut {
         host.damage = None;
         record!(world, "the files of n{} are whole", node + 1);
     }

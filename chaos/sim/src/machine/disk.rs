@@ -273,6 +273,10 @@ impl WatchedDisk {
         } else if has_cut {
             // Entries that the lost batches had replaced are back.
             let log = &mut durability.log;
+            // The batch that installed a snapshot may be among the lost ones.
+            if recovered.base.index < log.base.index {
+                *log = Log { base: recovered.base, entries: VecDeque::new() };
+            }
             // The recovered log begins later than the model if an old segment is gone too.
             let base = log.base.index.max(recovered.base.index);
             let mut entries = recovered.entries.iter().filter(|meta| base < meta.index).peekable();
@@ -771,8 +775,8 @@ mod tests {
             .expect("it is healthy");
     }
 
-    #[test]
-    fn overwriting_synced_entries_is_reported_as_a_loss_of_durable_data() {
+    /// Returns a disk with an empty log, its identity, and its open store.
+    fn opened() -> (WatchedDisk, Identity, Store) {
         let members = Vec::new();
         let cluster_id = data::cluster_id("", &[("n1", "n1:7217")]);
         let identity = Identity {
@@ -786,9 +790,28 @@ mod tests {
         let mut disk = WatchedDisk::new();
         data::init(&mut disk, &identity, &node::first_entry(&[]))
             .expect("init succeeds on an empty disk");
-        let (mut store, recovered) =
+        let (store, recovered) =
             Store::open(disk.clone(), &identity, Options::default()).expect("undamaged data");
         disk.recovered(identity.node, &recovered);
+        (disk, identity, store)
+    }
+
+    #[test]
+    fn the_old_log_is_back_if_a_cut_takes_the_batch_that_installed_a_snapshot() {
+        let (disk, identity, mut store) = opened();
+        save(&mut store, 2, 1);
+        let base = EntryId { index: Index(22), term: Term(1) };
+        disk.durability.borrow_mut().log = Log { base, entries: VecDeque::new() };
+        disk.crash(|_| {});
+        let recovered = data::verify(&mut disk.fork(), &identity).expect("undamaged data");
+        disk.recovered_from_damage(&recovered, true);
+        disk.recovered(identity.node, &recovered);
+        assert_eq!(disk.durable_index(), Index(3));
+    }
+
+    #[test]
+    fn overwriting_synced_entries_is_reported_as_a_loss_of_durable_data() {
+        let (disk, _, mut store) = opened();
         assert!(disk.take_may_have_lost(), "a crash may have taken anything");
         save(&mut store, 2, 1);
         assert_eq!(disk.durable_index(), Index(3));
