@@ -3,6 +3,7 @@
 //! lookups run on another thread.
 
 pub(crate) mod admission; // from a new connection to a known peer or client
+mod buffers; // the memory of clients' buffers
 mod clients; // reading requests, closing slow clients
 mod connection; // the state of one connection
 mod environment; // the steps of a turn
@@ -224,7 +225,7 @@ impl Server {
             network,
             links,
             listeners,
-            clients_max: clients_max(descriptors),
+            clients_max: clients_max(descriptors, memory, certificates.is_some()),
             incoming_max: incoming_max(descriptors),
             idle: Default::default(),
             has_more_to_accept: false,
@@ -534,6 +535,7 @@ impl Server {
             }
             self.recheck_unknown_peers();
             self.close_timed_out(lenient_now);
+            self.releaser.end_second();
             self.update_members(now);
         }
     }

@@ -5,6 +5,31 @@ use std::time::Duration;
 
 use wire::limits::{MEMBERS_MAX, SESSIONS_MAX, SNAPSHOT_CHUNK_LEN_MAX};
 
+/// The least memory that a node needs.
+pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
+
+/// The memory that is left out when quotas are computed. A small node needs it for its program, its
+/// links and its log, which do not shrink with the memory.
+const FIXED_MEMORY_BYTES: u64 = 64 << 20;
+
+/// A quota of memory is at most the rest of a node's memory divided by this number.
+const QUOTA_PARTS: u64 = 16;
+
+/// Returns the size of a quota on a node with this memory (`None` if unknown). `max` is its size if
+/// memory is plentiful.
+pub fn quota(max: usize, memory_bytes: Option<u64>) -> usize {
+    let share = |bytes: u64| (bytes.max(MEMORY_BYTES_MIN) - FIXED_MEMORY_BYTES) / QUOTA_PARTS;
+    memory_bytes
+        .and_then(|bytes| usize::try_from(share(bytes)).ok())
+        .map_or(max, |own| own.min(max))
+}
+
+/// The memory for requests of clients that have arrived in part, or wait in their connections.
+pub(crate) const INPUT_BYTES_MAX: usize = 256 << 20;
+
+/// The memory for unsent replies to clients.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
+
 /// The maximum number of pending writes and reads. Further ones are answered *busy*. This and the
 /// other limits of a `Resource` are divided among the users.
 pub const WAITING_MAX: usize = 65_536;

@@ -130,7 +130,11 @@ impl Node {
             leader: None,
             formed: false,
         };
-        let requests = Requests::new(bounds.page_bytes_max, mix(!replica.config.seed));
+        let requests = Requests::new(
+            bounds.page_bytes_max,
+            replica.config.memory_bytes,
+            mix(!replica.config.seed),
+        );
         let counters = Counters::new(now_us);
         Ok(Node {
             state,
@@ -171,6 +175,7 @@ impl Node {
             now_us,
         );
         self.requests.backups.close_idle(&mut self.state, &self.replica.config.bounds, now_us);
+        self.requests.backups.limit_kept_values(&mut self.state, &self.replica.config.bounds);
         self.state.free_some();
         self.role_may_have_changed();
         self.replica.announce_members(&self.state.members);

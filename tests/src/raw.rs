@@ -51,6 +51,11 @@ impl Raw {
         (raw, welcome.expect("a welcome"))
     }
 
+    /// Returns the socket, and drops what has been read from it.
+    pub fn into_stream(self) -> TcpStream {
+        self.stream
+    }
+
     /// Sends bytes as they are; ignores the error if the node has closed the connection.
     ///
     /// # Panics

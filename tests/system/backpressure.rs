@@ -7,7 +7,7 @@ use tests::process::memory_kib;
 use tests::raw::{self, Raw};
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, wait_until};
-use wire::{Kind, Query, RangeRead, RejectedReason, Reply, Request};
+use wire::{BusyReason, Frame, Kind, Query, RangeRead, RejectedReason, Reply, Request};
 
 const MIB: usize = 1 << 20;
 
@@ -115,12 +115,14 @@ fn unfinished_requests_hold_limited_memory_for_a_limited_time() {
         "200 clients in the middle of a request of 3 MiB: {grown} MiB more at the peak"
     ));
     assert!(grown < 384, "{grown} MiB more for 200 unfinished requests");
-    for mut raw in unfinished {
-        assert!(raw.frame_or_end(2 * WAIT_MAX).is_none(), "an answer to half a request");
-    }
-    for why in ["its own is the oldest", "it does not finish its request"] {
-        wait_until("the log says why", WAIT_MAX, || cluster.log(0).contains(why));
-    }
+    // Those that have got memory are closed, and the others are told to try again.
+    let answers = unfinished.iter_mut().filter_map(|raw| raw.frame_or_end(2 * WAIT_MAX));
+    let replies = answers.map(|(kind, body)| wire::decode_reply(Frame { kind, body: &body }));
+    let busy = Reply::Busy { reason: BusyReason::Waiting };
+    let refused = replies.inspect(|reply| assert_eq!(*reply, Ok((0, busy.clone())))).count();
+    assert!((100..200).contains(&refused), "{refused}");
+    let why = "it does not finish its request";
+    wait_until("the log says why", WAIT_MAX, || cluster.log(0).contains(why));
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod caches; // reads from the memory of clients
 mod certificates;
 mod command_line; // wrong command lines
 mod containers; // the commands and variables of the files in packaging/
+mod crowds; // as many clients as a small node admits
 mod data_directory; // the lock and the identity of a data directory
 mod debian_package; // nodes as services of systemd
 mod disks; // a write is acknowledged only after it is on a majority of disks

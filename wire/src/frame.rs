@@ -157,6 +157,8 @@ pub struct FrameBuffer {
     body_len_max: usize,
     /// The most memory that the buffer keeps while no bytes are pending.
     kept_len: usize,
+    /// The number of bytes of a skipped frame that have yet to arrive.
+    skipped_len: usize,
 }
 
 impl FrameBuffer {
@@ -168,6 +170,7 @@ impl FrameBuffer {
             end: 0,
             body_len_max,
             kept_len: READ_BUFFER_KEPT_LEN,
+            skipped_len: 0,
         }
     }
 
@@ -197,6 +200,7 @@ impl FrameBuffer {
     pub fn filled(&mut self, count: usize) {
         self.end += count;
         assert!(self.end <= self.bytes.len(), "more was read than there was space for");
+        self.drop_skipped();
     }
 
     /// Adds bytes that were read into other memory. The buffer grows only as much as they need.
@@ -205,6 +209,29 @@ impl FrameBuffer {
         self.bytes.truncate(self.end);
         self.bytes.extend_from_slice(bytes);
         self.end = self.bytes.len();
+        self.drop_skipped();
+    }
+
+    /// Returns the length that the next frame will have and the part of its body that has arrived,
+    /// or `None` unless it has a whole header and lacks the rest.
+    pub fn incomplete(&self) -> Option<(usize, &[u8])> {
+        let (header, body) = self.pending().split_first_chunk::<FRAME_HEADER_LEN>()?;
+        let len = LE::read_u32(header) as usize;
+        (body.len() < len).then_some((FRAME_HEADER_LEN + len, body))
+    }
+
+    /// Drops the [incomplete](FrameBuffer::incomplete) frame, including the part that arrives later.
+    pub fn skip_incomplete(&mut self) {
+        if let Some((len, _)) = self.incomplete() {
+            self.skipped_len = len;
+            self.drop_skipped();
+        }
+    }
+
+    fn drop_skipped(&mut self) {
+        let len = self.skipped_len.min(self.pending_len());
+        self.start += len;
+        self.skipped_len -= len;
     }
 
     /// Consumes and returns the next frame, or `None` if it is still incomplete.
@@ -304,6 +331,13 @@ impl FrameBuffer {
         }
     }
 
+    /// Frees all memory that the pending bytes do not need.
+    pub fn shrink_to_fit(&mut self) {
+        self.bytes = self.pending().to_vec();
+        self.start = 0;
+        self.end = self.bytes.len();
+    }
+
     fn reserve_read_space(&mut self) {
         let was_full = self.end == self.bytes.len();
         self.move_to_front();
@@ -353,6 +387,24 @@ mod tests {
         space[..now.len()].copy_from_slice(now);
         buffer.filled(now.len());
         later
+    }
+
+    #[test]
+    fn the_frame_after_a_skipped_one_is_read_wherever_the_input_is_split() {
+        let bytes = [frame(Kind::Request, &[7; 20]), frame(Kind::Ping, &[])].concat();
+        for cut in FRAME_HEADER_LEN..FRAME_HEADER_LEN + 20 {
+            let mut buffer = FrameBuffer::new(HELLO_BODY_LEN_MAX);
+            feed(&mut buffer, &bytes[..cut]);
+            buffer.shrink_to_fit();
+            let body = &bytes[FRAME_HEADER_LEN..cut];
+            assert_eq!(buffer.incomplete(), Some((FRAME_HEADER_LEN + 20, body)));
+            buffer.skip_incomplete();
+            for part in bytes[cut..].chunks(cut) {
+                feed(&mut buffer, part);
+            }
+            assert_eq!(buffer.next().unwrap().map(|frame| frame.kind), Some(Kind::Ping));
+            assert_eq!(buffer.pending_len(), 0);
+        }
     }
 
     #[test]

@@ -12,9 +12,11 @@ use std::process::Command;
 use std::time::Instant;
 
 use cli::Service;
+use data::limits::CACHE_BYTES_DEFAULT;
 use data::{Identity, OpenError, Options, Promised, RealDisk, SnapshotDamage, SnapshotFault};
 use loading::Loading;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use node::limits::{VIEW_BYTES_MAX, quota};
 use node::{Bounds, MaxLogBytes, Node, NodeConfig, NodeError, SnapshotContentError, Stored};
 use ports::{Port, Ports, open_ports};
 use raft::Incarnation;
@@ -278,7 +280,7 @@ fn node_config(
         Some(LogBytes::Never) => MaxLogBytes::Never,
         Some(LogBytes::Above(bytes)) => MaxLogBytes::Above(bytes),
     };
-    let memory::Limits { max_data_bytes, memory_bytes } = memory::bounds(tuning.max_data_bytes);
+    let memory::Limits { max_data_bytes, memory_bytes } = memory::bounds(tuning.max_data_bytes)?;
     Ok(NodeConfig {
         identity: identity.clone(),
         incarnation: Incarnation(random_u64()?),
@@ -298,7 +300,7 @@ fn node_config(
         disk_bytes: disk.total_bytes(),
         max_log_bytes,
         max_log_entries: tuning.max_log_entries,
-        bounds: Bounds::default(),
+        bounds: Bounds { view_bytes_max: quota(VIEW_BYTES_MAX, memory_bytes), ..Bounds::default() },
     })
 }
 
@@ -312,7 +314,8 @@ fn store_options(config: &NodeConfig) -> Options {
     Options {
         max_log_bytes: Some(configured.min(disk_share)),
         replay_bytes: node::limits::replay_bytes(config.memory_bytes),
-        ..Options::default()
+        // The buffer of the cache grows to several times its content.
+        cache_bytes: quota(4 * CACHE_BYTES_DEFAULT, config.memory_bytes) / 4,
     }
 }
 

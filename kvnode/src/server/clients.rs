@@ -5,18 +5,19 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use node::shares::{Account, Resource};
+use node::shares::Resource;
 use node::work::REQUEST_WORK;
 use wire::limits::READ_BUFFER_LEN;
-use wire::{RejectedReason, Reply, RequestError};
+use wire::{BusyReason, RejectedReason, Reply, RequestError};
 
 use super::Server;
+use super::buffers::allowance;
 use super::connection::{
     CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, ReadStatus,
 };
 use super::limits::{
-    CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_SMALL_REPLY_LEN, CLIENT_STALLED_MAX,
-    CLIENT_STALLED_WHEN_FULL_MAX, GREETING_MAX, LONG_PIPELINE_BYTES_MIN, TURN_CONNECTION_BYTES_MAX,
+    CLIENT_IDLE_MAX, CLIENT_REQUEST_MAX, CLIENT_STALLED_MAX, CLIENT_STALLED_WHEN_FULL_MAX,
+    GREETING_MAX, LONG_PIPELINE_BYTES_MIN, TINY_MESSAGE_LEN, TURN_CONNECTION_BYTES_MAX,
     TURN_REQUEST_BYTES_MAX, TURN_SMALL_BYTES_MAX,
 };
 use super::network::client_id;
@@ -41,11 +42,6 @@ impl Server {
             self.network.defer(key);
             return Ok(ReadStatus::Drained);
         }
-        if client.input.amount() > 0
-            && !account.has_quota_of(Resource::Input, self.network.clients_input_max)
-        {
-            self.close_incomplete_requests(&account, now);
-        }
         let is_full = self.is_turn_full();
         let Server { node, network, clock, request_bytes, .. } = self;
         let Some(connection) = network.get_mut(key) else { return Ok(ReadStatus::Drained) };
@@ -55,6 +51,8 @@ impl Server {
             return Ok(ReadStatus::Drained);
         };
         client.used = now;
+        connection.stream.read_len_max =
+            allowance(&account, Resource::Input).max(client.reserved_len.saturating_sub(pending));
         if connection.stream.read_closed
             && client.http.as_ref().is_some_and(|exchange| exchange.is_endless())
         {
@@ -76,6 +74,7 @@ impl Server {
             return self.serve_http(key, now);
         }
         let share = if is_full { 1 } else { TURN_CONNECTION_BYTES_MAX };
+        let takes_one = client.is_output_exhausted();
         let mut paused = false;
         let mut stopped = false;
         let mut whole = false;
@@ -84,6 +83,7 @@ impl Server {
         let status = connection.read_share(share, &mut bytes, |frame, output, state, received| {
             let ConnectionState::Client(client) = state else { unreachable!("a client stays one") };
             whole = true;
+            client.reserved_len = 0;
             *request_bytes += frame.body.len();
             match wire::decode_request(frame) {
                 Ok((request_id, request)) => {
@@ -105,12 +105,15 @@ impl Server {
             }
             paused = !client.may_send_request(output.len());
             client.paused = paused;
-            stopped = paused || !account.may_work() || *request_bytes >= TURN_REQUEST_BYTES_MAX;
+            stopped = paused
+                || takes_one
+                || !account.may_work()
+                || *request_bytes >= TURN_REQUEST_BYTES_MAX;
             Ok(if stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         });
+        answered |= status.is_ok() && refuse_unless_reserved(connection);
         connection.note_request(whole, stopped, now);
         network.client_traffic.received_bytes += bytes;
-        network.update_usage(key);
         if answered {
             network.mark_unsent(key);
         }
@@ -138,15 +141,7 @@ impl Server {
             .network
             .iter()
             .filter_map(|(key, connection)| {
-                Some((
-                    key,
-                    timeout_reason(
-                        connection,
-                        self.network.clients_output_max,
-                        peer_silent_max,
-                        now,
-                    )?,
-                ))
+                Some((key, timeout_reason(connection, peer_silent_max, now)?))
             })
             .collect();
         for (key, reason) in closing {
@@ -154,42 +149,37 @@ impl Server {
         }
     }
 
-    /// Closes the connections with the oldest incomplete requests of a user who is over the quota
-    /// of memory for such requests. It frees a quarter of the quota, so that the connections need
-    /// not be searched again for the very next request.
-    fn close_incomplete_requests(&mut self, account: &Account, now: Instant) {
-        let mut unfinished: Vec<(Instant, ConnectionKey)> = self
-            .network
-            .iter()
-            .filter_map(|(key, connection)| match &connection.state {
-                ConnectionState::Client(client)
-                    if client.account().id == account.id && client.input.amount() > 0 =>
-                {
-                    Some((client.unfinished_since?, key))
-                }
-                _ => None,
-            })
-            .collect();
-        unfinished.sort_unstable();
-        for (_, key) in unfinished {
-            if account.has_quota_of(Resource::Input, self.network.clients_input_max / 4 * 3) {
-                return;
-            }
-            self.close(
-                key,
-                CloseReason::Violation(
-                    "incomplete requests use too much memory, and its own is the oldest".to_owned(),
-                ),
-                now,
-            );
-        }
+    /// Estimates the memory that clients make this node hold.
+    pub(crate) fn clients_bytes(&self) -> u64 {
+        let common = &self.node.requests.shares.common;
+        let resources = [Resource::Input, Resource::Output, Resource::Requests, Resource::Watches];
+        resources.into_iter().map(|resource| common.held_by_all(resource) as u64).sum()
     }
+}
+
+/// Reserves the memory for the request that is arriving from a client of the native protocol. If
+/// there is none, drops the request, answers *busy*, and returns true.
+fn refuse_unless_reserved(connection: &mut Connection) -> bool {
+    let Connection { stream, state: ConnectionState::Client(client), .. } = connection else {
+        return false;
+    };
+    let Some((len, body)) = stream.input.incomplete() else { return false };
+    let Some(request_id) = body.first_chunk().copied().map(u64::from_le_bytes) else {
+        return false;
+    };
+    // The buffer doubles as it grows.
+    if client.reserve_input(len.next_power_of_two()) {
+        return false;
+    }
+    stream.input.skip_incomplete();
+    let busy = Reply::Busy { reason: BusyReason::Waiting };
+    wire::encode_reply(request_id, &busy, stream.output.buffer());
+    true
 }
 
 /// Returns why a connection has timed out, if it has.
 fn timeout_reason(
     connection: &Connection,
-    output_max: usize,
     peer_silent_max: Duration,
     now: Instant,
 ) -> Option<CloseReason> {
@@ -213,16 +203,19 @@ fn timeout_reason(
     }
     let output = &connection.stream.output;
     // While the output of its user is at its limit, a client that does not read gets less time.
-    let blocks_others = output.len() > CLIENT_SMALL_REPLY_LEN
-        && !client.account().has_quota_of(Resource::Output, output_max);
+    let blocks_others =
+        output.len() > TINY_MESSAGE_LEN && !client.account().has_quota(Resource::Output);
     let max = if blocks_others { CLIENT_STALLED_WHEN_FULL_MAX } else { CLIENT_STALLED_MAX };
     if output.waiting_since().is_some_and(|since| timed_out(since, max)) {
         return bad("it does not read its replies");
     }
     // Data that we have not read yet is not the client's delay.
     let is_ours = connection.queued || connection.stream.readable;
-    if client.unfinished_since.is_some_and(|since| !is_ours && timed_out(since, CLIENT_REQUEST_MAX))
-    {
+    let stalls_others = client.input.amount() > TINY_MESSAGE_LEN
+        && !client.account().has_quota(Resource::Input)
+        && timed_out(connection.stream.received, CLIENT_STALLED_WHEN_FULL_MAX);
+    let is_late = |since| stalls_others || timed_out(since, CLIENT_REQUEST_MAX);
+    if !is_ours && client.unfinished_since.is_some_and(is_late) {
         return bad("it does not finish its request");
     }
     connection

@@ -86,10 +86,14 @@ pub(crate) struct Client {
     pub(crate) unfinished_since: Option<Instant>,
     /// This connection's charge against its user's quota of connections.
     pub(crate) slot: Hold,
-    /// The unsent reply bytes, charged against the user's quota.
+    /// The memory for replies, charged against the user's quota.
     pub(crate) output: Hold,
-    /// The memory of an incomplete request, charged against the user's quota.
+    /// The memory for requests, charged against the user's quota.
     pub(crate) input: Hold,
+    /// The memory that is reserved for the request that is arriving, in bytes.
+    pub(crate) reserved_len: usize,
+    /// When the client was last answered a write that may have concerned a lease or a lock.
+    pub(crate) lease_used: Option<Instant>,
     /// Whether reading is deferred because the client's user has used up its share of the work in
     /// this event-loop turn.
     pub(crate) is_deferred: bool,
@@ -111,6 +115,8 @@ impl Client {
             slot,
             output,
             input,
+            reserved_len: 0,
+            lease_used: None,
             is_deferred: false,
             http: None,
         }
@@ -160,7 +166,8 @@ impl Client {
         if self.http.is_some() {
             return self.in_flight == 0 && unsent == 0;
         }
-        self.in_flight < CLIENT_IN_FLIGHT_MAX && unsent < CLIENT_OUTPUT_BYTES_MAX
+        self.in_flight < CLIENT_IN_FLIGHT_MAX
+            && (unsent == 0 || unsent < CLIENT_OUTPUT_BYTES_MAX && !self.is_output_exhausted())
     }
 }
 
@@ -174,7 +181,7 @@ pub(crate) struct Connection {
     /// The connection's place in the per-address limit on unidentified connections, which it holds
     /// until the other side has identified itself.
     pub(crate) greeting_slot: Option<GreetingSlot>,
-    /// The memory that this connection counts towards the limit for all unauthenticated TLS
+    /// The memory that this connection counts towards the limit for all unauthenticated
     /// connections, in bytes.
     pub(crate) unauthenticated_bytes: usize,
     pub(crate) token_check: TokenCheck,

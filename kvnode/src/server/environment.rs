@@ -140,6 +140,7 @@ impl Environment for Sockets<'_> {
         if self.has_ticked {
             self.server.run_timers(self.now);
             self.server.releaser.follow(self.server.node.state_bytes());
+            self.server.releaser.follow_clients(self.server.clients_bytes());
         }
         self.server.close_queued(self.now);
         self.server.resume_replies();

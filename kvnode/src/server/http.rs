@@ -34,10 +34,11 @@ use response::Response;
 use wire::{AccessToken, Op, Refused, RefusedReason, encode_write};
 
 use super::Server;
+use super::buffers::allowance;
 use super::connection::{
     Client, CloseReason, Connection, ConnectionKey, ConnectionState, ReadStatus, TokenCheck,
 };
-use super::limits::TURN_CONNECTION_BYTES_MAX;
+use super::limits::{SMALL_MESSAGE_LEN, TURN_CONNECTION_BYTES_MAX};
 use super::network::client_id;
 
 /// The cost of one request of `/metrics`, in the units by which the node shares its work fairly
@@ -98,6 +99,7 @@ impl Server {
                 return Ok(ReadStatus::Drained);
             }
             if task.is_some() || !connection.stream.readable || taken >= TURN_CONNECTION_BYTES_MAX {
+                let task = task.or_else(|| reserve_or_refuse(connection));
                 break (task, connection);
             }
             taken += connection.stream.fill()?;
@@ -113,6 +115,9 @@ impl Server {
         let is_last = is_whole && self.is_draining && !connection.has_unread_input();
         if let Some(client) = self.network.client(key) {
             client.paused = is_whole; // the next request waits until the response is sent
+            if is_whole {
+                client.reserved_len = 0;
+            }
             if let Some(exchange) = client.http.as_mut().filter(|_| is_last) {
                 exchange.make_last();
             }
@@ -125,7 +130,6 @@ impl Server {
         if let Some(task) = task {
             self.carry_out(key, task, received);
         }
-        self.network.update_usage(key);
         self.network.mark_unsent(key);
         Ok(status)
     }
@@ -158,10 +162,25 @@ impl Server {
             return None;
         }
         if !matches!(task, Task::Respond(_) | Task::Request(HttpRequestKind::IsReady))
-            && let Err(response) =
-                self.authenticate(key, token.as_ref(), matches!(task, Task::Write(_)), now)
+            && let Err(response) = self.authenticate(key, token.as_ref(), now)
         {
             task = Task::Respond(response);
+        }
+        // The reply to a read waits in the node until there is memory for it, but these cannot.
+        let client = self.network.client(key)?;
+        let response_len = match &task {
+            Task::Respond(response) => response.body.len(),
+            Task::Members | Task::Scrape(_) => SMALL_MESSAGE_LEN,
+            _ => 0,
+        };
+        let has_no_memory = allowance(client.account(), Resource::Output)
+            < response_len.min(SMALL_MESSAGE_LEN)
+            || allowance(client.account(), Resource::Input) < len
+            || awaits_continue
+                && matches!(task, Task::Write(_))
+                && !client.reserve_input(len + body.len_max(0));
+        if has_no_memory {
+            task = Task::Respond(refusal::too_many());
         }
         let Connection { stream, greeting_slot, .. } = self.network.get_mut(key)?;
         stream.input.consume(len);
@@ -175,7 +194,7 @@ impl Server {
             current.closes |= body != Framing::END; // the next request would begin after the body
             return Some(task);
         };
-        current.upload = Some(Upload { write, framing: body, value: Vec::new() });
+        current.upload = Some(Upload { write: Some(write), framing: body, value: Vec::new() });
         if awaits_continue {
             output.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
         }
@@ -188,11 +207,9 @@ impl Server {
         &mut self,
         key: ConnectionKey,
         token: Option<&AccessToken>,
-        is_write: bool,
         now: Instant,
     ) -> Result<(), Response<'static>> {
         let Server { node, network, error_limits, .. } = self;
-        let input_max = network.clients_input_max;
         let Some(Connection {
             stream,
             remote,
@@ -210,9 +227,6 @@ impl Server {
         match identified
             .and_then(|()| client.move_to(&node.account(client_id(key)), self.clients_max))
         {
-            Ok(()) if is_write && !client.account().has_quota_of(Resource::Input, input_max) => {
-                Err(refusal::too_many())
-            }
             Ok(()) => {
                 *greeting_slot = None;
                 Ok(())
@@ -237,7 +251,7 @@ impl Server {
         else {
             return None;
         };
-        let Upload { framing, value, .. } = exchange.upload.as_mut()?;
+        let Upload { write, framing, value } = exchange.upload.as_mut()?;
         match framing.read(stream.input.pending(), value) {
             Ok(len) => stream.input.consume(len),
             Err(response) => {
@@ -246,13 +260,21 @@ impl Server {
                 return Some(Task::Respond(response));
             }
         }
+        if write.is_none() {
+            *value = Vec::new();
+        }
         let Upload { write, value, .. } =
             exchange.upload.take_if(|upload| upload.framing == Framing::END)?;
+        let Some(write) = write else { return Some(Task::Respond(refusal::too_many())) };
         if write.examines_body() {
             // Otherwise many clients could complete long bodies in the same turn with a byte each.
             self.request_bytes += value.len();
             let account = self.node.account(client_id(key));
             self.node.requests.shares.charge(&account, EXAMINED_BYTE_WORK * value.len());
+        }
+        // The command is kept for retries, even while the node does not count it.
+        if !self.network.client(key)?.reserve_input(value.len()) {
+            return Some(Task::Respond(refusal::too_many()));
         }
         let task = write.with_op(&value, |op| self.identify_write(key, &write, op));
         Some(task.unwrap_or_else(Task::Respond))
@@ -355,4 +377,32 @@ impl Server {
             self.network.time_out_request(key);
         }
     }
+}
+
+/// Reserves the memory for the request that is arriving. If there is none, a body is dropped, and
+/// refused at its end. The refusal of a head is returned at once.
+fn reserve_or_refuse(connection: &mut Connection) -> Option<Task> {
+    let Connection { stream, state: ConnectionState::Client(client), .. } = connection else {
+        return None;
+    };
+    let len = match &client.http.as_ref()?.upload {
+        Some(Upload { write: None, .. }) => return None,
+        Some(Upload { framing, value, .. }) => framing.len_max(value.len()),
+        None => stream.input.pending_len(),
+    };
+    let is_reserved = client.reserve_input(len);
+    let exchange = client.http.as_mut()?;
+    match &mut exchange.upload {
+        Some(Upload { value, .. }) if is_reserved => value.reserve_exact(len - value.len()),
+        Some(upload) => *upload = Upload { write: None, value: Vec::new(), ..*upload },
+        None if is_reserved => {}
+        None => {
+            exchange.is_new = false;
+            exchange.is_head = false;
+            exchange.closes = true;
+            stream.input.consume(len);
+            return Some(Task::Respond(refusal::too_many()));
+        }
+    }
+    None
 }

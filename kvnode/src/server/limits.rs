@@ -48,39 +48,23 @@ pub(crate) const CLIENT_IN_FLIGHT_MAX: u32 = 64;
 /// the memory of two.
 pub(crate) const CLIENT_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the limit of unsent reply bytes for all clients together, given the memory of the
-/// process. Above it only small replies are made.
-pub(crate) fn clients_output_bytes_max(memory: Option<u64>) -> usize {
-    share(memory, 16, 64 << 20)
-}
+/// The maximum length of a small request or reply. These may use as much memory again once the quota
+/// for requests or replies is used up.
+pub(crate) const SMALL_MESSAGE_LEN: usize = READ_BUFFER_LEN;
 
-/// The maximum length of a small reply. Replies up to this length are made even above the limit on
-/// unsent bytes of all clients, if the client itself has no more than this unsent.
-pub(crate) const CLIENT_SMALL_REPLY_LEN: usize = 16 << 10;
+/// The maximum length of a tiny request or reply, such as the renewal of a lease. Each connection
+/// may always hold one, which `CONNECTION_BYTES` includes.
+pub(crate) const TINY_MESSAGE_LEN: usize = 1 << 10;
 
 /// How long a client may read none of its replies before it is disconnected.
 pub(crate) const CLIENT_STALLED_MAX: Duration = Duration::from_secs(30);
 
-/// How long a client may read none of its replies while the output of all clients is at its limit.
+/// How long a client may read none of its replies, or send nothing more of a long request, while the
+/// memory that it holds for that is short.
 pub(crate) const CLIENT_STALLED_WHEN_FULL_MAX: Duration = Duration::from_secs(2);
 
 /// The time limit from the first to the last byte of a request. The longest takes 17 s at 1 Mbit/s.
 pub(crate) const CLIENT_REQUEST_MAX: Duration = Duration::from_secs(30);
-
-/// Returns the limit of memory for incomplete requests of all clients, beyond the first 16 KiB of
-/// each. The largest request needs 3 MiB. Above the limit the oldest incomplete requests are
-/// dropped with their connections.
-pub(crate) fn clients_input_bytes_max(memory: Option<u64>) -> usize {
-    share(memory, 8, 256 << 20)
-}
-
-/// Returns `memory` divided by `parts`, but at most `max` bytes. Returns `max` if the memory is
-/// unknown.
-fn share(memory: Option<u64>, parts: u64, max: usize) -> usize {
-    memory
-        .and_then(|memory| usize::try_from(memory / parts).ok())
-        .map_or(max, |share| share.min(max))
-}
 
 /// Longest head of an HTTP request: request line and header fields. It is read again with every
 /// packet until it is complete, so it must be short.
@@ -155,11 +139,28 @@ const DESCRIPTORS_RESERVED: usize = 256;
 /// left for files and outgoing connections, which need some 30 with a few peers.
 pub(crate) const DESCRIPTORS_MIN: u64 = 128;
 
-/// Returns the limit of clients, given the process's limit of open files.
-pub(crate) fn clients_max(descriptors: u64) -> usize {
+/// The memory of a client's connection that no quota counts: its state, and a tiny request and reply.
+const CONNECTION_BYTES: u64 = 4 << 10;
+
+/// The memory of a connection with TLS, which also has a session, and may hold a whole record.
+const TLS_CONNECTION_BYTES: u64 = 32 << 10;
+
+/// Connections may take a node's memory divided by this number.
+const CONNECTIONS_MEMORY_PARTS: u64 = 8;
+
+/// Returns the limit of clients, given the process's limit of open files and its memory.
+pub(crate) fn clients_max(descriptors: u64, memory: Option<u64>, has_tls: bool) -> usize {
+    let bytes = if has_tls { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES };
+    let fitting = memory.map_or(u64::MAX, |memory| memory / CONNECTIONS_MEMORY_PARTS / bytes);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
-    (descriptors - reserved(descriptors)).min(CLIENTS_MAX)
+    (descriptors - reserved(descriptors))
+        .min(usize::try_from(fitting).unwrap_or(usize::MAX))
+        .min(CLIENTS_MAX)
 }
+
+/// The time after a client's last write of a lease or lock in which its idle connection is not
+/// closed in favour of a new one. It could not come back to renew while the node stays full.
+pub(crate) const LEASE_HOLDER_KEPT: Duration = Duration::from_secs(60);
 
 /// Returns the limit of connections accepted from peers, including those not greeted yet.
 pub(crate) fn incoming_max(descriptors: u64) -> usize {
@@ -176,8 +177,8 @@ pub(crate) const CLOSED_LINES_PER_SECOND_MAX: u32 = 5;
 /// The interval at which a recurring refusal is logged again.
 pub(crate) const REFUSAL_REPEATED: Duration = Duration::from_secs(60);
 
-/// The limit of memory for all connections with TLS that are not authenticated. Above it, the
-/// oldest ones of the address with the most are closed.
+/// The limit of memory for all connections that are not authenticated, if the node has plenty. Above
+/// it, the oldest ones of the address with the most are closed.
 pub(crate) const UNAUTHENTICATED_BYTES_MAX: usize = 20 << 20;
 
 /// Estimates the memory of an unauthenticated TLS connection: its session and, once it has sent

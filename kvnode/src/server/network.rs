@@ -8,24 +8,23 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mio::{Interest, Registry, Token};
-use node::limits::{LINK_OUTPUT_BYTES_MAX, QUEUE_CAPACITY_KEPT};
+use node::limits::{LINK_OUTPUT_BYTES_MAX, QUEUE_CAPACITY_KEPT, quota};
 use node::link::PeerLinks;
 use node::shares::{Account, Resource};
 use node::{Applied, AuditRecord, ClientId, Outbox, State};
 use raft::{Message, NodeId};
 use slotmap::{Key, KeyData, SlotMap};
-use wire::limits::READ_BUFFER_LEN;
-use wire::{PeerFrame, Purpose, Reply};
+use wire::{FrameBuffer, PeerFrame, Purpose, Reply, WriteOutcome, Written};
 
+use super::buffers::allowance;
 use super::connection::{
     Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind, TokenCheck,
 };
 use super::http::exchange::Exchange;
 use super::limits::{
-    CLIENT_OUTPUT_BYTES_MAX, CLIENT_SMALL_REPLY_LEN, clients_input_bytes_max,
-    clients_output_bytes_max, unauthenticated_bytes,
+    CLIENT_OUTPUT_BYTES_MAX, SMALL_MESSAGE_LEN, UNAUTHENTICATED_BYTES_MAX, unauthenticated_bytes,
 };
-use super::stream::Output;
+use super::stream::{Output, Stream};
 use super::work_queues::{WorkQueues, work_for};
 use crate::logs::apply_trace::ApplyTrace;
 use crate::logs::audit_log::AuditLog;
@@ -35,10 +34,6 @@ pub(crate) struct Network {
     connections: SlotMap<ConnectionKey, Connection>,
     client_count: usize,
     incoming_count: usize,
-    /// The limit of unsent reply bytes of all clients.
-    pub(crate) clients_output_max: usize,
-    /// The limit of memory for incomplete requests of all clients, beyond the first buffer of each.
-    pub(crate) clients_input_max: usize,
     /// Clients with replies that wait for output capacity, oldest first.
     awaiting_capacity: VecDeque<ConnectionKey>,
     /// The clients that are not read because their user has used up its share of the work in this
@@ -48,8 +43,9 @@ pub(crate) struct Network {
     pub(crate) retries: Vec<ConnectionKey>,
     /// The time added to timeouts while the cluster is slow, from `Node::extra_timeout_us`.
     pub(crate) extra_timeout: Duration,
-    /// Memory of connections with TLS that are not authenticated.
+    /// Memory of connections that are not authenticated.
     pub(crate) unauthenticated_bytes: usize,
+    pub(crate) unauthenticated_bytes_max: usize,
     peer_queues: WorkQueues,
     client_queues: WorkQueues,
     /// The time limit for each phase of an event-loop turn that serves clients, such as reading or
@@ -119,11 +115,10 @@ impl Network {
             connections: SlotMap::with_key(),
             client_count: 0,
             incoming_count: 0,
-            clients_output_max: clients_output_bytes_max(memory),
             deferred: BTreeMap::new(),
             retries: Vec::new(),
             unauthenticated_bytes: 0,
-            clients_input_max: clients_input_bytes_max(memory),
+            unauthenticated_bytes_max: quota(UNAUTHENTICATED_BYTES_MAX, memory),
             awaiting_capacity: VecDeque::new(),
             peer_queues: WorkQueues::default(),
             client_queues: WorkQueues::default(),
@@ -215,6 +210,8 @@ impl Network {
         // The other side may have closed the connection already.
         let _ = connection.stream.socket.tcp().shutdown(Shutdown::Write);
         connection.state = ConnectionState::Closing { since };
+        connection.stream.input = FrameBuffer::new(0);
+        connection.stream.output.release();
     }
 
     /// Returns whether messages can be sent to this peer.
@@ -287,14 +284,18 @@ impl Network {
         if let Some(connection) = self.connections.get_mut(key) {
             connection.stream.input.return_memory(&mut self.read_buffer);
         }
+        self.update_usage(key);
         self.count_unauthenticated(key);
     }
 
     fn count_unauthenticated(&mut self, key: ConnectionKey) {
         let Some(connection) = self.connections.get_mut(key) else { return };
-        let counts = connection.greeting_slot.is_some() && connection.stream.socket.is_encrypted();
-        let bytes =
-            if counts { unauthenticated_bytes(connection.stream.socket.received_len()) } else { 0 };
+        let Stream { socket, input, .. } = &connection.stream;
+        let bytes = match connection.greeting_slot {
+            None => 0,
+            Some(_) if socket.is_encrypted() => unauthenticated_bytes(socket.received_len()),
+            Some(_) => input.allocated_len(),
+        };
         self.unauthenticated_bytes += bytes;
         self.unauthenticated_bytes -=
             std::mem::replace(&mut connection.unauthenticated_bytes, bytes);
@@ -378,14 +379,12 @@ impl Network {
     }
 
     /// Charges the current size of a client's buffers to the quotas of its user.
-    pub(crate) fn update_usage(&mut self, key: ConnectionKey) {
-        let Some(connection) = self.connections.get_mut(key) else { return };
-        let ConnectionState::Client(client) = &mut connection.state else { return };
-        client.output.resize(connection.stream.output.len());
-        let body_len = client.http.as_ref().map_or(0, |exchange| exchange.body_len());
-        client.input.resize(
-            (connection.stream.input.allocated_len() + body_len).saturating_sub(READ_BUFFER_LEN),
-        );
+    fn update_usage(&mut self, key: ConnectionKey) {
+        if let Some(Connection { stream, state: ConnectionState::Client(client), .. }) =
+            self.connections.get_mut(key)
+        {
+            client.count_buffers(stream);
+        }
     }
 
     /// Calls `notify` for each client that can take more replies again, after too many unsent bytes
@@ -396,7 +395,7 @@ impl Network {
             let Some(connection) = self.connections.get_mut(key) else { continue };
             let ConnectionState::Client(client) = &mut connection.state else { continue };
             if connection.stream.output.len() < CLIENT_OUTPUT_BYTES_MAX
-                && client.account().has_quota_of(Resource::Output, self.clients_output_max)
+                && client.account().has_quota(Resource::Output)
             {
                 client.awaits_capacity = false;
                 notify(key);
@@ -570,6 +569,12 @@ impl Outbox for Network {
             return self.queue(key);
         }
         let ConnectionState::Client(client) = &mut connection.state else { return };
+        if let Reply::Written(Written {
+            outcome: WriteOutcome::Done | WriteOutcome::Waiting, ..
+        }) = reply
+        {
+            client.lease_used = Some(self.now);
+        }
         let output = connection.stream.output.buffer();
         match &mut client.http {
             None => wire::encode_reply(request_id, reply, output),
@@ -591,15 +596,15 @@ impl Outbox for Network {
         let Some(connection) = self.connections.get_mut(key) else { return usize::MAX };
         let ConnectionState::Client(client) = &mut connection.state else { return usize::MAX };
         let unsent = connection.stream.output.len();
-        if unsent < CLIENT_OUTPUT_BYTES_MAX
-            && client.account().has_quota_of(Resource::Output, self.clients_output_max)
-        {
+        let allowed = allowance(client.account(), Resource::Output);
+        if unsent < CLIENT_OUTPUT_BYTES_MAX && allowed == usize::MAX {
             return usize::MAX;
         }
         if !std::mem::replace(&mut client.awaits_capacity, true) {
             self.awaiting_capacity.push_back(key);
         }
         // A client that reads gets small replies, however much others leave unread.
-        if unsent < CLIENT_SMALL_REPLY_LEN { CLIENT_SMALL_REPLY_LEN } else { 0 }
+        let small = allowed.min(SMALL_MESSAGE_LEN);
+        if unsent < small { small } else { 0 }
     }
 }

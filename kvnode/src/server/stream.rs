@@ -22,6 +22,9 @@ pub(crate) struct Stream {
     pub(crate) read_closed: bool,
     /// The time of the last read from the socket, by which all bytes of `input` had arrived.
     pub(crate) received: Instant,
+    /// The most bytes that one read may take. It limits what is left in `input` if the node stops
+    /// between two requests.
+    pub(crate) read_len_max: usize,
 }
 
 #[derive(Debug)]
@@ -62,6 +65,7 @@ impl Stream {
             readable: false,
             read_closed: false,
             received: Instant::now(),
+            read_len_max: usize::MAX,
         }
     }
 
@@ -69,9 +73,9 @@ impl Stream {
     /// `input` has no whole frame and `readable` is set.
     pub(crate) fn fill(&mut self) -> Result<usize, StreamEnd> {
         let space = self.input.space();
-        let space_len = space.len();
+        let space_len = space.len().min(self.read_len_max);
         loop {
-            match self.socket.read(space) {
+            match self.socket.read(&mut space[..space_len]) {
                 Ok(0) => return Err(StreamEnd::Eof),
                 Ok(count) => {
                     self.received = Instant::now();
@@ -104,9 +108,7 @@ impl Stream {
     /// Frees empty buffers.
     pub(crate) fn release(&mut self) {
         self.input.release();
-        if self.output.is_empty() {
-            self.output.bytes = Vec::new();
-        }
+        self.output.release();
     }
 
     /// Shuts down the sending side of the socket. An error does not matter: the connection is
@@ -157,6 +159,18 @@ impl Output {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns the capacity of the buffer, in bytes.
+    pub(crate) fn allocated_len(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Frees the buffer if it is empty.
+    pub(crate) fn release(&mut self) {
+        if self.is_empty() {
+            self.bytes = Vec::new();
+        }
     }
 
     /// Allows writing again after the poll has reported the socket as writable.

@@ -9,6 +9,9 @@ use wire::Query;
 use wire::address::Address;
 use wire::limits::HELLO_BODY_LEN_MAX;
 
+use node::shares::{Hold, Resource};
+use wire::Reply;
+
 use super::*;
 use crate::commands::init::initial_identity;
 use crate::commands::run::{Started, start};
@@ -244,4 +247,93 @@ fn clients_are_read_round_robin_when_every_turn_reaches_its_byte_limit() {
         read_clients(&mut server, FULL - 1); // the first request fills the turn
     }
     assert_eq!(in_flight(&server), [5, 5, 5]);
+}
+
+/// Uses up a quota `times` times, as other clients would.
+pub(crate) fn use_up(server: &Server, resource: Resource, times: usize) -> Hold {
+    let common = &server.node.requests.shares.common;
+    common.hold(resource, times * common.quota(resource))
+}
+
+/// Runs turns until `stream` has got `count` replies, and returns them.
+fn replies(server: &mut Server, stream: &mut TcpStream, count: usize) -> Vec<(u64, Reply)> {
+    let mut events = Events::with_capacity(POLL_EVENTS_MAX);
+    let mut frames = wire::FrameBuffer::new(wire::limits::FRAME_BODY_LEN_MAX);
+    let mut replies = Vec::new();
+    stream.set_nonblocking(true).unwrap();
+    while replies.len() < count {
+        server.turn(&mut events).unwrap();
+        let len = stream.read(frames.space()).unwrap_or(0);
+        frames.filled(len);
+        while let Some(frame) = frames.next().unwrap() {
+            replies.extend(wire::decode_reply(frame).ok());
+        }
+    }
+    replies
+}
+
+fn stale_get(id: u64, key_len: usize) -> Vec<u8> {
+    let mut frame = Vec::new();
+    wire::encode_request(
+        id,
+        &wire::Request::Read(Query::get_stale(vec![b'k'; key_len])),
+        &mut frame,
+    );
+    frame
+}
+
+#[test]
+fn a_request_without_memory_is_answered_busy_and_its_connection_serves_the_next() {
+    for (times, key_len, is_refused) in
+        [(0, 30_000, false), (1, 30_000, true), (1, 5_000, false), (2, 5_000, true)]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let mut server = server(dir.path());
+        let mut stream = greeted_client(&mut server);
+        let others = use_up(&server, Resource::Input, times);
+        let request = stale_get(1, key_len);
+        let (first, rest) = request.split_at(100);
+        stream.write_all(first).unwrap();
+        full_turns_until(&mut server, |server| server.network.client_traffic.received_bytes >= 100);
+        stream.write_all(&[rest, &stale_get(2, 1)].concat()).unwrap();
+        let replies = replies(&mut server, &mut stream, 2);
+        let busy = Reply::Busy { reason: wire::BusyReason::Waiting };
+        assert_eq!([replies[0] == (1, busy.clone()), replies[1] == (2, busy)], [is_refused, false]);
+        if times > 0 {
+            assert_eq!(
+                others.account.held(Resource::Input),
+                others.amount(),
+                "spare memory is freed"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_empty_output_buffer_counts_until_it_is_freed_for_other_clients() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let mut stream = greeted_client(&mut server);
+    for times in [0, 1] {
+        let others = use_up(&server, Resource::Output, times);
+        server.next_check = Instant::now() + Duration::from_secs(3600); // which would free it, too
+        stream.write_all(&stale_get(1, 1)).unwrap();
+        replies(&mut server, &mut stream, 1);
+        assert_eq!(others.account.held(Resource::Output) == others.amount(), times == 1);
+    }
+}
+
+#[test]
+fn a_full_node_refuses_a_new_client_instead_of_closing_the_connection_of_a_lease_holder() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path());
+    let _holder = greeted_client(&mut server);
+    let (key, _) = server.network.iter().next().unwrap();
+    let renewed = wire::Written { position: raft::Index(9), outcome: wire::WriteOutcome::Done };
+    node::Outbox::reply(&mut server.network, network::client_id(key), 1, &Reply::Written(renewed));
+    server.network.flush_all();
+    server.clients_max = 1;
+    let _newest = TcpStream::connect(server.listeners[CLIENT_LISTENER.0].address).unwrap();
+    full_turns_until(&mut server, |server| server.refused_count > 0);
+    assert!(server.network.get(key).is_some());
 }

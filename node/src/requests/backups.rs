@@ -105,6 +105,21 @@ impl Backups {
         }
     }
 
+    /// Closes the backup that keeps the most overwritten values, if several together keep more than
+    /// scans may.
+    pub(crate) fn limit_kept_values(&mut self, state: &mut State, bounds: &Bounds) {
+        let kept =
+            self.0.iter().map(|(client, backup)| (backup.encoder.kept_bytes(state), *client));
+        let Some((most, greediest)) = kept.clone().max() else { return };
+        // The sum counts a value once for each backup that needs it.
+        let sum =
+            kept.map(|(bytes, _)| bytes).sum::<usize>().min(state.keyspace.views().saved_bytes());
+        let of_one = state.keyspace.data_bytes().max(most as u64);
+        if of_one + (bounds.view_bytes_max as u64) < sum as u64 {
+            self.close(state, greediest);
+        }
+    }
+
     /// Closes the backups whose clients have stopped reading, after the same timeouts as for scans.
     pub(crate) fn close_idle(&mut self, state: &mut State, bounds: &Bounds, now_us: u64) {
         let is_idle = |_: &ClientId, backup: &mut Backup| {
@@ -124,6 +139,30 @@ mod tests {
     use wire::snapshot::SavedKey;
 
     use super::*;
+
+    #[test]
+    fn a_backup_is_closed_if_several_together_keep_more_old_values_than_the_data_has() {
+        let mut state = State::default();
+        let mut backups = Backups::default();
+        let bounds = Bounds { view_bytes_max: 1000, ..Bounds::default() };
+        let clock = ClusterClock::stopped(7, 2000);
+        let overwrite = |state: &mut State| {
+            for key in 0..8 {
+                state.position.last.index.0 += 1;
+                let value = vec![0; PAGE_BYTES_MAX];
+                state.keyspace.apply(state.position.last.index, 0, &wire::Op::put(&[key], &value));
+            }
+        };
+        overwrite(&mut state);
+        for (clients, open) in [([1, 2], 2), ([3, 3], 2)] {
+            for client in clients {
+                backups.part(&mut state, ClientId(client), 0, &clock);
+            }
+            overwrite(&mut state);
+            backups.limit_kept_values(&mut state, &bounds);
+            assert_eq!(backups.0.len(), open);
+        }
+    }
 
     #[test]
     fn backups_are_limited_in_number_must_be_read_in_order_and_close_when_idle() {

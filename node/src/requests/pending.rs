@@ -65,7 +65,7 @@ pub(super) struct Deferred {
 }
 
 impl Requests {
-    pub(crate) fn new(page_bytes_max: usize, seed: u64) -> Requests {
+    pub(crate) fn new(page_bytes_max: usize, memory_bytes: Option<u64>, seed: u64) -> Requests {
         Requests {
             writes: WaitingWrites::default(),
             withdrawals: Withdrawals::default(),
@@ -78,7 +78,7 @@ impl Requests {
             awaiting_transfer: Vec::new(),
             queued: QueuedWrites::default(),
             deferred: BTreeMap::new(),
-            shares: Shares::default(),
+            shares: Shares::new(memory_bytes),
             forwarding: Forwarding::new(seed),
             cached: CachedWrites::default(),
             callers: Callers::default(),

@@ -3,7 +3,7 @@
 //! **Memory and places.** A user gets more of a resource only while it holds less than is still
 //! free (dynamic thresholds, Choudhury and Hahne 1998). So one user gets half at most, the next one
 //! half of the rest, and a user who holds nothing always gets something. The last eighth is for
-//! admins. Without users all clients are one admin.
+//! admins. Without users all clients are one admin. The quotas of memory shrink with the node's.
 //!
 //! **Time.** Work is counted in units of about one copied byte. In a turn of the event loop, a
 //! user's requests are handled only up to a limit. A user who has lately caused more than twice the
@@ -19,8 +19,8 @@ use strum::EnumCount;
 
 use crate::limits::{
     AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
-    FORWARDED_WRITES_MAX, RENEWALS_MAX, SCANS_MAX, WAITING_BYTES_MAX, WAITING_MAX,
-    WATCHES_BYTES_MAX, WATCHES_MAX,
+    FORWARDED_WRITES_MAX, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, RENEWALS_MAX, SCANS_MAX,
+    WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX, quota,
 };
 use crate::work::WorkMeter;
 
@@ -57,9 +57,9 @@ pub enum Resource {
     /// Lines for the audit log.
     Audit,
     Connections,
-    /// Requests that have arrived in part.
+    /// The buffers for requests that have arrived in part, or wait in their connections.
     Input,
-    /// Unsent replies.
+    /// The buffers for replies.
     Output,
 }
 
@@ -67,7 +67,7 @@ type Amounts = [Cell<usize>; Resource::COUNT];
 
 /// The limit of a resource. It covers both the memory of the holders and their number.
 struct Limit {
-    /// The amount that all users together may hold.
+    /// The amount that all users together may hold, if the node has plenty of memory.
     total: usize,
     /// The least amount of the resource that one holder, such as a request, is charged. This limits
     /// the number of holders.
@@ -86,10 +86,10 @@ impl Resource {
             Resource::Renewals => Limit { total: RENEWALS_MAX, hold_min: 1 },
             Resource::Scans => Limit { total: SCANS_MAX, hold_min: 1 },
             Resource::Audit => Limit { total: AUDIT_BYTES_MAX, hold_min: 0 },
-            // The server knows these limits, and passes them to `has_quota_of`.
-            Resource::Connections | Resource::Input | Resource::Output => {
-                Limit { total: usize::MAX, hold_min: 0 }
-            }
+            Resource::Input => Limit { total: INPUT_BYTES_MAX, hold_min: 0 },
+            Resource::Output => Limit { total: OUTPUT_BYTES_MAX, hold_min: 0 },
+            // The server knows this limit, and passes it to `has_quota_of`.
+            Resource::Connections => Limit { total: usize::MAX, hold_min: 0 },
         }
     }
 }
@@ -110,6 +110,8 @@ pub struct Account {
     held: Amounts,
     /// The amounts that all accounts together hold.
     totals: Rc<Amounts>,
+    /// The node's memory, if it is known.
+    memory_bytes: Option<u64>,
     /// The bytes by which the user's writes have grown the data since memory became short.
     pub(crate) growth_bytes: Cell<u64>,
     pace: RefCell<Pace>,
@@ -141,14 +143,24 @@ impl Account {
         self.held[resource as usize].get()
     }
 
+    /// Returns the amount of a resource that all users together hold.
+    pub fn held_by_all(&self, resource: Resource) -> usize {
+        self.totals[resource as usize].get()
+    }
+
+    /// Returns the amount of a resource that all users together may hold.
+    pub fn quota(&self, resource: Resource) -> usize {
+        quota(resource.limits().total, self.memory_bytes)
+    }
+
     /// Returns whether the user may take more of a resource.
-    pub(crate) fn has_quota(&self, resource: Resource) -> bool {
-        self.has_quota_of(resource, resource.limits().total)
+    pub fn has_quota(&self, resource: Resource) -> bool {
+        self.has_quota_of(resource, self.quota(resource))
     }
 
     /// Returns whether the user may take more of a resource of which there is `max` in all.
     pub fn has_quota_of(&self, resource: Resource, max: usize) -> bool {
-        let total = self.totals[resource as usize].get();
+        let total = self.held_by_all(resource);
         if self.is_limited() {
             is_within_share(self.held(resource) as u64, total as u64, max as u64)
         } else {
@@ -229,12 +241,20 @@ pub struct Shares {
 }
 
 impl Shares {
+    pub(crate) fn new(memory_bytes: Option<u64>) -> Shares {
+        Shares {
+            common: Rc::new(Account { memory_bytes, ..Account::default() }),
+            ..Shares::default()
+        }
+    }
+
     pub(crate) fn account(&mut self, name: &str, is_admin: bool) -> Rc<Account> {
         let account = self.by_name.get(name).cloned().unwrap_or_else(|| {
             self.last_id += 1;
             let new = Rc::new(Account {
                 id: self.last_id,
                 totals: Rc::clone(&self.common.totals),
+                memory_bytes: self.common.memory_bytes,
                 ..Account::default()
             });
             self.by_name.insert(name.to_owned(), Rc::clone(&new));

@@ -200,6 +200,11 @@ impl Views {
         self.open.get(&id).map_or(0, |view| view.saved_bytes)
     }
 
+    /// Returns the bytes of overwritten values that are kept for all views together.
+    pub(crate) fn saved_bytes(&self) -> usize {
+        self.saved_bytes
+    }
+
     /// Saves a key's current value for the views that have yet to read it. Call it before the key
     /// is changed or removed.
     pub(crate) fn before_write(&mut self, key: &[u8], value: Slot<&[u8]>) {

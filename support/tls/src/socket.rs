@@ -134,6 +134,11 @@ impl<S> Socket<S> {
         )
     }
 
+    /// Returns the number of bytes whose ciphertext waits for the socket to be writable.
+    pub fn encrypted_len(&self) -> usize {
+        if let Socket::Tls(secured) = self { secured.encrypted_len } else { 0 }
+    }
+
     /// Whether the connection uses TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(self, Socket::Tls(secured) if secured.state == State::Secured)

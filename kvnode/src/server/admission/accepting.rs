@@ -15,7 +15,7 @@ use crate::server::connection::{
     Client, CloseReason, Connection, ConnectionKey, ConnectionState, ListenerKind,
 };
 use crate::server::limits::{
-    GREETING_MAX, HTTP_HEAD_LEN_MAX, UNAUTHENTICATED_BYTES_MAX, greetings_open_max,
+    GREETING_MAX, HTTP_HEAD_LEN_MAX, LEASE_HOLDER_KEPT, greetings_open_max,
 };
 use crate::server::stream::Stream;
 use crate::server::work_queues::work_for;
@@ -100,7 +100,8 @@ impl Server {
     /// Closes unauthenticated connections if they hold too much memory. It frees a quarter of the
     /// limit, so that the next connections cause no further search.
     pub(crate) fn limit_unauthenticated(&mut self, now: Instant) {
-        if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX {
+        let max = self.network.unauthenticated_bytes_max;
+        if self.network.unauthenticated_bytes <= max {
             return;
         }
         // The oldest connections of the address with the most are closed first.
@@ -114,7 +115,7 @@ impl Server {
         let mut ranked: Vec<_> = self.network.iter().filter_map(rank).collect();
         ranked.sort_unstable();
         for (.., key) in ranked {
-            if self.network.unauthenticated_bytes <= UNAUTHENTICATED_BYTES_MAX / 4 * 3 {
+            if self.network.unauthenticated_bytes <= max / 4 * 3 {
                 return;
             }
             self.close(
@@ -137,7 +138,8 @@ impl Server {
     /// Closes the longest idle connection if accepting `newest` has exceeded the limit. It may be
     /// dead, and a live client reconnects when it needs to. Greeted clients count as used
     /// `GREETING_MAX` later than they were, so that many silent connections cannot push out active
-    /// clients. The newest is refused only if none is idle.
+    /// clients. A client that keeps a lease alive does not count as idle. The newest is refused only
+    /// if none is idle.
     fn enforce_connection_limit(
         &mut self,
         kind: ListenerKind,
@@ -161,11 +163,15 @@ impl Server {
         };
         let idle_since = |key| {
             let connection = network.get(key).filter(|_| key != newest)?;
-            let is_greeted = matches!(
-                &connection.state,
-                ConnectionState::Client(client) if client.is_new_since().is_none()
-            );
-            let favour = if is_greeted { GREETING_MAX } else { Duration::ZERO };
+            let favour = match &connection.state {
+                ConnectionState::Client(Client { lease_used: Some(used), .. })
+                    if now.duration_since(*used) < LEASE_HOLDER_KEPT =>
+                {
+                    return None;
+                }
+                ConnectionState::Client(client) if client.is_new_since().is_none() => GREETING_MAX,
+                _ => Duration::ZERO,
+            };
             Some(connection.idle_since()? + favour)
         };
         let longest = idle[kind as usize].take_longest_idle(now, all, idle_since);

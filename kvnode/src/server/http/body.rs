@@ -24,6 +24,11 @@ pub(crate) enum Framing {
 impl Framing {
     pub(crate) const END: Framing = Framing::Length(0);
 
+    /// Returns the greatest length that the body can have, if `read_len` bytes of it have arrived.
+    pub(crate) fn len_max(self, read_len: usize) -> usize {
+        if let Framing::Length(left) = self { read_len + left } else { HTTP_BODY_LEN_MAX }
+    }
+
     /// Adds the content of `input` to `body`, and returns how many bytes were used. Fails with the
     /// error response if a chunk is invalid or the body is too long.
     pub(crate) fn read(

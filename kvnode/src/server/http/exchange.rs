@@ -51,12 +51,16 @@ pub(crate) struct Exchange {
     is_begun: bool,
     /// Whether to ask the node for the next part of the response once the output is sent.
     pub(crate) has_next_part: bool,
+    /// The length of the request's head until its response is complete, as a bound for the keys and
+    /// tags in `ask`.
+    head_len: usize,
 }
 
 /// An HTTP write whose body is still arriving.
 #[derive(Debug)]
 pub(crate) struct Upload {
-    pub(crate) write: Box<Write>,
+    /// The write, or `None` if the node has no memory for it, and drops its body.
+    pub(crate) write: Option<Box<Write>>,
     pub(crate) framing: Framing,
     pub(crate) value: Vec<u8>,
 }
@@ -129,6 +133,7 @@ impl Exchange {
             closes: false,
             is_begun: false,
             has_next_part: false,
+            head_len: 0,
         }
     }
 
@@ -139,6 +144,7 @@ impl Exchange {
             is_chunked: !head.is_http_1_0,
             is_head: head.method == "HEAD",
             closes: head.closes,
+            head_len: head.len,
             ..Exchange::new(now)
         }
     }
@@ -152,8 +158,21 @@ impl Exchange {
         }
     }
 
+    /// Estimates the memory that the request takes, in bytes.
+    pub(crate) fn request_len(&self) -> usize {
+        self.head_len + self.body_len()
+    }
+
+    /// Frees the memory of a request whose response is complete.
+    pub(crate) fn forget_request(&mut self) {
+        if self.upload.is_none() && !self.has_next_part {
+            self.ask = HttpRequestKind::IsReady;
+            self.head_len = 0;
+        }
+    }
+
     /// Returns the memory of the value of a write, in bytes.
-    pub(crate) fn body_len(&self) -> usize {
+    fn body_len(&self) -> usize {
         match (&self.upload, &self.ask) {
             (Some(Upload { value: bytes, .. }), _)
             | (_, HttpRequestKind::Write { command: bytes, .. }) => bytes.capacity(),

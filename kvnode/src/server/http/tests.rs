@@ -215,6 +215,24 @@ fn expect_100_continue_is_answered_exactly_once() {
 }
 
 #[test]
+fn an_upload_without_memory_gets_status_429_and_its_connection_serves_the_next_request() {
+    let mut host = Host::start();
+    let _others = tests::use_up(&host.server, node::shares::Resource::Input, 1);
+    let body = "v".repeat(100_000);
+    let put = "PUT /kv/k HTTP/1.1\r\nHost: localhost\r\n";
+    let next = format!("{put}Content-Length: 1\r\nIf-None-Match: *\r\n\r\nv");
+    let requests = [
+        format!("{put}Content-Length: 100000\r\n\r\n{body}"),
+        format!("{put}Transfer-Encoding: chunked\r\n\r\n186a0\r\n{body}\r\n0\r\n\r\n"),
+        next,
+        format!("{put}Content-Length: 100000\r\nExpect: 100-continue\r\n\r\n"),
+    ];
+    let answers = host.say(requests.concat().as_bytes());
+    let statuses = Vec::from_iter(answers.split("HTTP/1.1 ").skip(1).map(|answer| &answer[..2]));
+    assert_eq!(statuses, ["42", "42", "20", "42"], "{answers}");
+}
+
+#[test]
 fn incomplete_and_unanswered_requests_time_out() {
     let mut host = Host::start();
     let silent = host.connect();
