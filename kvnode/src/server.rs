@@ -39,6 +39,7 @@ use connection::{
 };
 use data::StoreError;
 pub(crate) use http::response::{Delivery, Response};
+pub(crate) use http::target::Target;
 use idle::IdleConnections;
 use limits::{DESCRIPTORS_MIN, POLL_EVENTS_MAX, TURN_POLLS_MAX, clients_max, incoming_max};
 use links::bootstrap::Bootstrap;

@@ -202,7 +202,7 @@ fn unauthenticated_connections_take_little_memory_and_are_closed() {
     let before_kib = peak_kib();
     let mut upload = secure.dial(None, &address);
     upload
-        .write_all(b"PUT /kv/a HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n")
+        .write_all(b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n")
         .expect("it is connected");
     let mut status = [0; 12];
     upload.read_exact(&mut status).expect("a response before the body");

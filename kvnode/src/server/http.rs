@@ -11,12 +11,14 @@ mod lists; // the past, leases and locks
 mod outcomes; // responses to writes
 mod page; // the status page
 mod parameters; // the parameters in a URL
+mod preconditions; // `If-Match` and `If-None-Match`
 mod reads; // requests that read
 mod refusal; // error responses
 pub(crate) mod response; // writing responses
 mod routes; // paths and methods
 mod scrape; // `/metrics`
 pub(crate) mod sessions; // how retries are recognised
+pub(crate) mod target; // the URL and the host of a request
 #[cfg(test)]
 mod tests;
 mod writes; // requests that write
@@ -142,14 +144,20 @@ impl Server {
         let head = match head::parse(stream.input.pending()) {
             Ok(head) => head?,
             Err(response) => {
+                let is_head = stream.input.pending().starts_with(b"HEAD ");
                 let (exchange, _) = self.network.exchange(key)?;
                 exchange.is_new = false;
-                exchange.is_head = false;
+                exchange.is_head = is_head;
                 exchange.closes = true;
                 return Some(Task::Respond(response));
             }
         };
-        let refusal = self.refuse_web_page(&head, stream.socket.is_encrypted());
+        let refusal = match stream.socket.is_encrypted() {
+            false if head.is_for_https => {
+                Some(Response::text("421 Misdirected Request", "this connection has no TLS"))
+            }
+            is_encrypted => self.refuse_web_page(&head, is_encrypted),
+        };
         let applied = self.node.state().last_applied().index;
         let mut task = match refusal {
             Some(refusal) => Task::Respond(refusal),
@@ -379,6 +387,20 @@ impl Server {
     }
 }
 
+impl Client {
+    /// Refuses a list that is being collected for this client, if its user has used up the quota of
+    /// memory for requests. Call it after each reply of the node.
+    pub(crate) fn limit_collected_list(&mut self, out: &mut Vec<u8>) {
+        if self.http.as_ref().is_some_and(|exchange| exchange.is_collecting())
+            && !self.account().has_quota(Resource::Input)
+            && let Some(exchange) = &mut self.http
+        {
+            exchange.has_next_part = false;
+            exchange.respond(&refusal::too_many(), out);
+        }
+    }
+}
+
 /// Reserves the memory for the request that is arriving. If there is none, a body is dropped, and
 /// refused at its end. The refusal of a head is returned at once.
 fn reserve_or_refuse(connection: &mut Connection) -> Option<Task> {
@@ -398,7 +420,7 @@ fn reserve_or_refuse(connection: &mut Connection) -> Option<Task> {
         None if is_reserved => {}
         None => {
             exchange.is_new = false;
-            exchange.is_head = false;
+            exchange.is_head = stream.input.pending().starts_with(b"HEAD ");
             exchange.closes = true;
             stream.input.consume(len);
             return Some(Task::Respond(refusal::too_many()));

@@ -76,6 +76,10 @@ pub(crate) const HTTP_HEADERS_MAX: usize = 64;
 /// Longest body of an HTTP request: the longest value.
 pub(crate) const HTTP_BODY_LEN_MAX: usize = VALUE_LEN_MAX;
 
+/// How much of a list a node collects for a client of HTTP/1.0, which must be told the length
+/// first. It is as much memory as the body of a request may take.
+pub(crate) const HTTP_1_0_LIST_LEN_MAX: usize = HTTP_BODY_LEN_MAX;
+
 /// The timeout for the response to an HTTP request. Most programs that use HTTP have no time limit
 /// of their own.
 pub(crate) const HTTP_ANSWER_MAX: Duration = Duration::from_secs(10);

@@ -584,6 +584,7 @@ impl Outbox for Network {
                     return self.retries.push(key);
                 }
                 exchange.reply(reply, output);
+                client.limit_collected_list(output);
             }
         }
         client.in_flight = client.in_flight.saturating_sub(1);

@@ -14,7 +14,7 @@ use data::RealDisk;
 use tls::Socket;
 use wire::{Refused, RefusedReason};
 
-use crate::server::{Certificates, Delivery, Response, notify};
+use crate::server::{Certificates, Delivery, Response, Target, notify};
 
 /// How long a loading node leaves its clients waiting before it refuses them. After a faster start,
 /// a refusal would have delayed them for longer.
@@ -129,14 +129,14 @@ impl Loading {
             self.probes.extract_if(.., |probe| probe.read(now)).collect::<Vec<_>>()
         {
             // A node that loads its data must not be restarted: then it would begin again.
-            let is_livez = request.split(|byte| *byte == b' ').nth(1) == Some(b"/livez");
-            let response = Response::text(
-                if is_livez { "200 OK" } else { "503 Service Unavailable" },
-                &self.message,
-            );
+            let line = String::from_utf8_lossy(&request);
+            let response = match Target::parse(line.split(' ').nth(1).unwrap_or_default()).path {
+                "/livez" => Response::text("200 OK", &self.message),
+                _ => Response::not_done("503 Service Unavailable", &self.message),
+            };
             let mut out = Vec::new();
             let delivery = Delivery { has_body: !request.starts_with(b"HEAD "), closes: true };
-            response.with("Retry-After: 1").write(delivery, &mut out);
+            response.write(delivery, &mut out);
             self.send(socket, &out);
         }
     }

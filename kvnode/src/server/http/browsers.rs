@@ -9,6 +9,7 @@ use std::net::Ipv4Addr;
 
 use super::head::Head;
 use super::response::Response;
+use super::target::host_in;
 use crate::config::settings::matches_any;
 use crate::server::Server;
 
@@ -41,7 +42,7 @@ impl Server {
         if is_foreign {
             return Some(Response::text("403 Forbidden", "requests of web pages are refused"));
         }
-        let host = name_in(head.host.unwrap_or_default());
+        let host = head.host;
         let is_probe = ["/livez", "/readyz"].contains(&head.path);
         (!is_encrypted && !is_probe && !self.is_known_host(host)).then(|| {
             Response::text(
@@ -58,7 +59,7 @@ impl Server {
     /// page could point its own name at this node (DNS rebinding). With TLS the certificate
     /// prevents that.
     fn is_known_host(&self, host: &str) -> bool {
-        let advertised = self.network.http_addrs.values().map(|address| name_in(address));
+        let advertised = self.network.http_addrs.values().filter_map(|address| host_in(address));
         host.starts_with('[')
             || host.parse::<Ipv4Addr>().is_ok()
             || ["", "localhost"]
@@ -67,8 +68,4 @@ impl Server {
                 .any(|name| name.eq_ignore_ascii_case(host))
             || matches_any(&self.http_hosts, host)
     }
-}
-
-fn name_in(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(name, _)| name)
 }

@@ -12,12 +12,16 @@ use super::lines;
 use super::lists::List;
 use super::outcomes::{self, Subject};
 use super::parameters::bad;
-use super::refusal::{forgotten, no_such_key, refusal, unavailable, unknown};
+use super::preconditions::{Preconditions, Unmet};
+use super::refusal::{
+    forgotten, needs_chunks, no_such_key, precondition_failed, refusal, unavailable, unknown,
+};
 use super::response::{self, Delivery, POSITION, Response};
 use super::sessions::BusySession;
 use super::writes::Write;
 use crate::server::limits::{
-    HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS, HTTP_WATCH_RETRY_MAX,
+    HTTP_1_0_LIST_LEN_MAX, HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS,
+    HTTP_WATCH_RETRY_MAX,
 };
 
 /// The HTTP part of a client's connection: the request that is being answered, or was answered
@@ -45,6 +49,10 @@ pub(crate) struct Exchange {
     is_chunked: bool,
     /// Whether the method is `HEAD`, so that the response has no body.
     pub(crate) is_head: bool,
+    /// The preconditions of a read. Those of a write are a part of its operation.
+    preconditions: Preconditions,
+    /// The pages of a list so far, while they are kept for a client without chunks.
+    collected: Option<Box<Page>>,
     /// Whether the connection is closed after this response.
     pub(crate) closes: bool,
     /// Whether the head of a streamed response has been written.
@@ -54,6 +62,13 @@ pub(crate) struct Exchange {
     /// The length of the request's head until its response is complete, as a bound for the keys and
     /// tags in `ask`.
     head_len: usize,
+}
+
+/// Lines of a list, with the header fields for a response that begins with them.
+#[derive(Debug)]
+struct Page {
+    fields: String,
+    lines: Vec<u8>,
 }
 
 /// An HTTP write whose body is still arriving.
@@ -73,11 +88,7 @@ pub(crate) enum HttpRequestKind {
     /// A request for the present log position.
     Position,
     /// A read of one key, now or in the past.
-    Get {
-        query: Query,
-        /// The `If-None-Match` header, which lists the versions that the client already has.
-        known: String,
-    },
+    Get(Query),
     Write {
         command: Vec<u8>,
         subject: Subject,
@@ -105,7 +116,7 @@ impl HttpRequestKind {
         match self {
             HttpRequestKind::IsReady | HttpRequestKind::Caller => Request::Read(Query::WhoAmI),
             HttpRequestKind::Position => Request::Read(Query::position(false)),
-            HttpRequestKind::Get { query, .. } | HttpRequestKind::Lines(List { query, .. }) => {
+            HttpRequestKind::Get(query) | HttpRequestKind::Lines(List { query, .. }) => {
                 Request::Read(query.clone())
             }
             HttpRequestKind::Watch(read) => Request::Read(Query::Events(read.clone())),
@@ -130,6 +141,8 @@ impl Exchange {
             may_be_done: false,
             is_chunked: true,
             is_head: false,
+            preconditions: Preconditions::default(),
+            collected: None,
             closes: false,
             is_begun: false,
             has_next_part: false,
@@ -139,7 +152,9 @@ impl Exchange {
 
     /// Creates the state for answering the request with this head, which was received at `now`.
     pub(crate) fn of(head: &Head<'_>, now: Instant) -> Exchange {
+        let is_read = matches!(head.method, "GET" | "HEAD");
         Exchange {
+            preconditions: if is_read { head.preconditions.clone() } else { Default::default() },
             is_new: false,
             is_chunked: !head.is_http_1_0,
             is_head: head.method == "HEAD",
@@ -167,16 +182,17 @@ impl Exchange {
     pub(crate) fn forget_request(&mut self) {
         if self.upload.is_none() && !self.has_next_part {
             self.ask = HttpRequestKind::IsReady;
+            self.preconditions = Preconditions::default();
             self.head_len = 0;
         }
     }
 
-    /// Returns the memory of the value of a write, in bytes.
+    /// Returns the memory of the value of a write, or of a list that is being collected, in bytes.
     fn body_len(&self) -> usize {
         match (&self.upload, &self.ask) {
             (Some(Upload { value: bytes, .. }), _)
             | (_, HttpRequestKind::Write { command: bytes, .. }) => bytes.capacity(),
-            _ => 0,
+            _ => self.collected.as_ref().map_or(0, |page| page.lines.capacity()),
         }
     }
 
@@ -212,8 +228,23 @@ impl Exchange {
         self.failing_since.is_some_and(|since| now.duration_since(since) < max)
     }
 
-    pub(crate) fn respond(&self, response: &Response<'_>, out: &mut Vec<u8>) {
-        response.write(Delivery { has_body: !self.is_head, closes: self.closes }, out);
+    /// Sends a whole response, or what takes its place if a precondition of the request fails.
+    pub(crate) fn respond(&mut self, response: &Response<'_>, out: &mut Vec<u8>) {
+        self.collected = None;
+        // A key has an entity tag, with which `found` has evaluated the preconditions.
+        let is_untagged =
+            response.status.starts_with('2') && !matches!(self.ask, HttpRequestKind::Get(_));
+        let instead = if is_untagged { self.unmet_without_tag() } else { None };
+        let delivery = Delivery { has_body: !self.is_head, closes: self.closes };
+        instead.as_ref().unwrap_or(response).write(delivery, out);
+    }
+
+    /// Returns the response to a read of something without an entity tag, if a precondition fails.
+    fn unmet_without_tag(&self) -> Option<Response<'static>> {
+        Some(match self.preconditions.unmet(None)? {
+            Unmet::IfMatch => Response::text("412 Precondition Failed", "only a key has an ETag"),
+            Unmet::IfNoneMatch => Response::new("304 Not Modified", Vec::new()),
+        })
     }
 
     /// Responds with the reply of the node.
@@ -239,19 +270,16 @@ impl Exchange {
             (HttpRequestKind::Position, Reply::Records { position, .. }) => {
                 Response::text("200 OK", position.0.to_string()).with_position(*position)
             }
-            (
-                HttpRequestKind::Get { query, known },
-                Reply::Records { position, age_ms, records },
-            ) => {
-                let response = found(records.first(), *position, known);
+            (HttpRequestKind::Get(query), Reply::Records { position, age_ms, records }) => {
+                let response = found(records.first(), *position, &self.preconditions);
                 match age_ms {
                     Some(ms) => response.with(&format!("{AGE}: {ms}")),
                     None if query.is_stale() => response.with(&format!("{AGE}: unknown")),
                     None => response,
                 }
             }
-            (HttpRequestKind::Get { known, .. }, Reply::Range(page)) => {
-                found(page.records.first(), page.position, known)
+            (HttpRequestKind::Get(_), Reply::Range(page)) => {
+                found(page.records.first(), page.position, &self.preconditions)
             }
             (HttpRequestKind::Write { subject, .. }, Reply::Written(written)) => {
                 outcomes::written(*subject, written, None)
@@ -280,9 +308,8 @@ impl Exchange {
                     _ => None,
                 };
                 let age = age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
-                self.begin(&format!("{JSON_LINES}{age}"), position, out);
-                response::part(self.is_chunked, out, |out| out.append(&mut body));
-                return self.continue_with(rest.map(HttpRequestKind::Lines), out);
+                let fields = fields(&format!("{JSON_LINES}{age}"), position);
+                return self.list(Page { fields, lines: body }, rest, out);
             }
             (HttpRequestKind::Watch(read), Reply::Events(page)) => {
                 return self.events(read.clone().after(page), page, out);
@@ -303,12 +330,48 @@ impl Exchange {
         self.closes = true;
     }
 
-    /// Writes the beginning of a response of unknown length, unless that was done.
-    fn begin(&mut self, content_type: &str, position: Index, out: &mut Vec<u8>) {
-        if !std::mem::replace(&mut self.is_begun, true) {
-            let fields = format!("Content-Type: {content_type}\r\n{POSITION}: {}", position.0);
-            response::begin(&fields, self.is_chunked, self.closes, out);
+    /// Sends a page of a list, and schedules the request for the `rest`. The client must be able to
+    /// tell a list that breaks off, so it gets either chunks or the whole length in advance.
+    fn list(&mut self, mut page: Page, rest: Option<List>, out: &mut Vec<u8>) {
+        if let Some(mut earlier) = self.collected.take() {
+            earlier.lines.append(&mut page.lines);
+            page = *earlier;
         }
+        let rest = rest.map(HttpRequestKind::Lines);
+        if rest.is_none() && !self.is_begun {
+            self.respond(&Response::new("200 OK", page.lines).with(&page.fields), out);
+        } else if self.is_chunked {
+            if self.begin(&page.fields, out) {
+                response::part(self.is_chunked, out, |out| out.append(&mut page.lines));
+                self.continue_with(rest, out);
+            }
+        } else if page.lines.len() > HTTP_1_0_LIST_LEN_MAX {
+            self.respond(&needs_chunks(), out);
+        } else {
+            self.collected = Some(Box::new(page));
+            self.continue_with(rest, out);
+        }
+    }
+
+    /// Returns whether pages of a list are kept until it is complete.
+    pub(crate) fn is_collecting(&self) -> bool {
+        self.collected.is_some()
+    }
+
+    /// Writes the head of a response of unknown length, unless that was done. Returns whether a
+    /// body follows.
+    fn begin(&mut self, fields: &str, out: &mut Vec<u8>) -> bool {
+        if self.is_begun {
+            return true;
+        }
+        let unmet = self.unmet_without_tag();
+        self.is_begun = unmet.is_none() && !self.is_head;
+        self.closes |= !self.is_begun; // that frees what the node keeps for the next pages
+        match unmet {
+            Some(response) => self.respond(&response, out),
+            None => response::begin(fields, self.is_chunked, self.closes, out),
+        }
+        self.is_begun
     }
 
     /// Schedules `next` as the request for the next part of a streamed response, or ends the
@@ -319,8 +382,7 @@ impl Exchange {
                 self.ask = next;
                 self.has_next_part = true;
             }
-            None if self.is_chunked => response::end(out),
-            None => {}
+            None => response::end(out),
         }
     }
 
@@ -331,7 +393,9 @@ impl Exchange {
         let reached = page.position;
         let changes = &page.events;
         // Otherwise nginx keeps the events until its buffer is full.
-        self.begin("text/event-stream\r\nX-Accel-Buffering: no", reached, out);
+        if !self.begin(&fields("text/event-stream\r\nX-Accel-Buffering: no", reached), out) {
+            return;
+        }
         response::part(self.is_chunked, out, |out| {
             let mut told = None;
             for (place, change) in changes.iter().enumerate() {
@@ -360,7 +424,7 @@ impl Exchange {
 
     /// Returns whether the response is a watch, which continues until the client disconnects.
     pub(crate) fn is_endless(&self) -> bool {
-        matches!(self.ask, HttpRequestKind::Watch(_))
+        matches!(self.ask, HttpRequestKind::Watch(_)) && !self.is_head
     }
 
     /// Returns whether the node should have replied by now.
@@ -393,14 +457,25 @@ const JSON_LINES: &str = "application/x-ndjson";
 /// The response header that says how old the state of a stale read may be, in milliseconds.
 const AGE: &str = "Kvraft-Age-Ms";
 
-fn found<'a>(value: Option<&'a KeyRecord>, position: Index, known: &str) -> Response<'a> {
+/// Returns the header fields of a list or a watch, without the last line end.
+fn fields(content_type: &str, position: Index) -> String {
+    format!("Content-Type: {content_type}\r\n{POSITION}: {}", position.0)
+}
+
+fn found<'a>(
+    value: Option<&'a KeyRecord>,
+    position: Index,
+    preconditions: &Preconditions,
+) -> Response<'a> {
     let Some(value) = value else { return no_such_key().with_position(position) };
-    let tag = format!("\"{}\"", value.version);
-    let is_known = known
-        .split(',')
-        .any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*");
-    let (status, body) =
-        if is_known { ("304 Not Modified", &[][..]) } else { ("200 OK", &value.value[..]) };
+    let (status, body) = match preconditions.unmet(Some(value.version)) {
+        Some(Unmet::IfMatch) => {
+            let failed = precondition_failed(value.version);
+            return failed.with_version(value.version).with_position(position);
+        }
+        Some(Unmet::IfNoneMatch) => ("304 Not Modified", &[][..]),
+        None => ("200 OK", &value.value[..]),
+    };
     let mut response = Response::new(status, body);
     if let Some(lease) = value.lease {
         response = response.with(&format!("Kvraft-Lease: {lease}"));
@@ -410,7 +485,7 @@ fn found<'a>(value: Option<&'a KeyRecord>, position: Index, known: &str) -> Resp
     }
     response
         .with("Content-Type: application/octet-stream")
-        .with(&format!("ETag: {tag}"))
+        .with_version(value.version)
         .with_position(position)
 }
 
@@ -504,7 +579,9 @@ mod tests {
             let text = response(&reply, None);
             assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{reply:?}: {text}");
             assert_eq!(text.contains("unknown: it may have happened"), status == "504", "{text}");
-            assert_eq!(text.contains("Retry-After: 1"), ["503", "429"].contains(&status), "{text}");
+            for field in ["Retry-After: 1", "Kvraft-Outcome: not-done"] {
+                assert_eq!(text.contains(field), ["503", "429"].contains(&status), "{text}");
+            }
         }
     }
 
@@ -523,6 +600,20 @@ mod tests {
             "{}",
             String::from_utf8_lossy(&out)
         );
+    }
+
+    #[test]
+    fn a_list_that_fails_midway_gets_only_an_error_status_over_http_1_0() {
+        let mut exchange = Exchange { is_chunked: false, ..Exchange::new(Instant::now()) };
+        let mut out = Vec::new();
+        let all = Query::scan(RangeRead::default(), false);
+        exchange.ask = HttpRequestKind::Lines(List::new(all, usize::MAX));
+        let records = vec![KeyRecord::default()];
+        let page = RangePage { scan: Some(7), records, ..RangePage::default() };
+        exchange.reply(&Reply::Range(page), &mut out);
+        assert!(out.is_empty() && exchange.has_next_part && exchange.body_len() > 0);
+        exchange.reply(&Reply::ScanLost, &mut out);
+        assert!(out.starts_with(b"HTTP/1.1 503 ") && exchange.body_len() == 0);
     }
 
     #[test]

@@ -3,23 +3,29 @@
 use httparse::{EMPTY_HEADER, Error, Header, Request, Status};
 
 use super::body::Framing;
+use super::parameters::bad;
+use super::preconditions::Preconditions;
 use super::refusal::too_long;
 use super::response::Response;
+use super::target::{Target, host_in};
 use crate::server::limits::{HTTP_BODY_LEN_MAX, HTTP_HEAD_LEN_MAX, HTTP_HEADERS_MAX};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Head<'a> {
     pub(crate) method: &'a str,
-    /// The request target up to the first question mark, still percent-encoded.
+    /// The path of the request target, still percent-encoded.
     pub(crate) path: &'a str,
     /// The request target after the first question mark, still percent-encoded.
     pub(crate) query: &'a str,
-    pub(crate) if_match: Option<&'a str>,
-    pub(crate) if_none_match: Option<&'a str>,
+    /// Whether the request target begins with `https://`.
+    pub(crate) is_for_https: bool,
+    pub(crate) preconditions: Preconditions,
+    /// Whether the request has `Content-Range`, so that its body is only a part of something.
+    pub(crate) is_partial: bool,
     pub(crate) idempotency_key: Option<&'a str>,
     pub(crate) last_event_id: Option<&'a str>,
-    /// The `Host` header.
-    pub(crate) host: Option<&'a str>,
+    /// The host that the request is for, without its port. It is empty if the request names none.
+    pub(crate) host: &'a str,
     /// The `Origin` header: the web page whose script has sent the request.
     pub(crate) origin: Option<&'a str>,
     /// The `Sec-Fetch-Site` header: where the page is from that has caused the request. Browsers
@@ -47,6 +53,10 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
     let len = match request.parse(&bytes[..bytes.len().min(HTTP_HEAD_LEN_MAX)]) {
         Ok(Status::Complete(len)) => len,
         Ok(Status::Partial) if bytes.len() < HTTP_HEAD_LEN_MAX => return Ok(None),
+        Ok(Status::Partial) if request.method.is_some() && request.version.is_none() => {
+            let message = format!("URL and header fields may have {HTTP_HEAD_LEN_MAX} bytes");
+            return Err(Response::text("414 URI Too Long", message));
+        }
         Ok(Status::Partial) | Err(Error::TooManyHeaders) => {
             let message = format!(
                 "URL and header fields may have {HTTP_HEAD_LEN_MAX} bytes and {HTTP_HEADERS_MAX} \
@@ -62,8 +72,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
         }
     };
     let method = request.method.unwrap_or_default();
-    let target = request.path.unwrap_or_default();
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let target = Target::parse(request.path.unwrap_or_default());
+    let is_http_1_0 = request.version == Some(0);
+    let host = host(&target, request.headers)?;
     let has = |name, word: &str| {
         let mut words =
             fields(request.headers, name).flat_map(|value| value.split(|byte| *byte == b','));
@@ -72,6 +83,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
     let is_there = |name| fields(request.headers, name).next().is_some();
     let body = match field(request.headers, "transfer-encoding") {
         None => Framing::Length(body_len(request.headers)?),
+        Some(_) if is_http_1_0 => return Err(bad("HTTP/1.0 has no Transfer-Encoding")),
         // With both, a proxy might see another end of the request than this node.
         Some(coding) if coding.eq_ignore_ascii_case("chunked") && !is_there("content-length") => {
             Framing::ChunkSize
@@ -83,16 +95,19 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
             ));
         }
     };
-    let is_http_1_0 = request.version == Some(0);
     Ok(Some(Head {
         method,
-        path,
-        query,
-        if_match: field(request.headers, "if-match"),
-        if_none_match: field(request.headers, "if-none-match"),
+        path: target.path,
+        query: target.query,
+        is_for_https: target.is_https,
+        preconditions: Preconditions::parse(
+            fields(request.headers, "if-match"),
+            fields(request.headers, "if-none-match"),
+        ),
+        is_partial: is_there("content-range"),
         idempotency_key: field(request.headers, "idempotency-key"),
         last_event_id: field(request.headers, "last-event-id"),
-        host: field(request.headers, "host"),
+        host,
         origin: field(request.headers, "origin"),
         token: field(request.headers, "authorization").map(|value| {
             value
@@ -108,8 +123,24 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
             .into_iter()
             .any(is_there),
         closes: is_http_1_0 || has("connection", "close"),
-        awaits_continue: has("expect", "100-continue"),
+        awaits_continue: !is_http_1_0 && has("expect", "100-continue"),
     }))
+}
+
+/// Returns the host that a request is for. A target in absolute form overrides the `Host` header,
+/// which must be valid all the same.
+fn host<'a>(target: &Target<'a>, headers: &[Header<'a>]) -> Result<&'a str, Response<'static>> {
+    let mut lines = fields(headers, "host");
+    let in_header = match (lines.next(), lines.next()) {
+        (None, _) => Some(""),
+        (Some(line), None) => str::from_utf8(line).ok().and_then(host_in),
+        _ => None,
+    };
+    let in_header =
+        in_header.ok_or_else(|| bad("send one Host header, such as Host: HOST:PORT"))?;
+    let Some(authority) = target.authority else { return Ok(in_header) };
+    let in_target = host_in(authority).filter(|host| !host.is_empty());
+    in_target.ok_or_else(|| bad("the URL must have a valid host, and no user or password"))
 }
 
 /// Returns the value of a header that may occur only once. A repeated header yields an empty

@@ -6,7 +6,7 @@ use raft::Index;
 use serde::Serialize;
 use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, Written};
 
-use super::refusal::{no_such_key, no_such_lease, too_long};
+use super::refusal::{no_such_key, no_such_lease, precondition_failed, too_long};
 use super::response::Response;
 
 /// The kind of an HTTP write, which decides how its outcome is turned into a response.
@@ -103,15 +103,6 @@ fn failed(error: WriteError) -> Response<'static> {
         WriteError::LeaseNotFound => no_such_lease(),
         _ => too_long(),
     }
-}
-
-fn precondition_failed(version: u64) -> Response<'static> {
-    let line = if version > 0 {
-        format!("the version is {version}")
-    } else {
-        "there is no such key".to_owned()
-    };
-    Response::text("412 Precondition Failed", line)
 }
 
 fn no_such_claim() -> Response<'static> {

@@ -94,12 +94,11 @@ pub(super) fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Resp
 pub(super) fn get(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
     let [stale, at] = parameters(head.query, ["stale", "at"])?;
     let stale = flag("stale", stale)?;
-    let known = head.if_none_match.unwrap_or_default().to_owned();
     let query = match at {
         None => Query::get_many([key], stale),
         Some(at) => Query::range(RangeRead::key(key).at(moment(&at)?), stale),
     };
-    Ok(Task::Request(HttpRequestKind::Get { query, known }))
+    Ok(Task::Request(HttpRequestKind::Get(query)))
 }
 
 /// Handles `GET /locks/NAME?token=N`, which tells whether the claim with that fencing token holds

@@ -4,7 +4,7 @@ use wire::limits::{CHANGED_VALUES_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TXN_IT
 use wire::{BusyReason, RejectedReason, Reply};
 
 use super::response::Response;
-use crate::server::limits::HTTP_BODY_LEN_MAX;
+use crate::server::limits::{HTTP_1_0_LIST_LEN_MAX, HTTP_BODY_LEN_MAX};
 
 /// Converts an unsuccessful reply of the node to an HTTP error response. Nothing was changed,
 /// unless the status is 504.
@@ -28,12 +28,12 @@ pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
         Reply::Busy { reason: BusyReason::CatchingUp } => {
             unavailable("large or frequent writes wait while a member catches up")
         }
-        Reply::Busy { reason: BusyReason::KeysFull } => later(
+        Reply::Busy { reason: BusyReason::KeysFull } => Response::not_done(
             "429 Too Many Requests",
             "this user's memory for idempotency keys is full: add ?since=N from GET /position, or \
              wait until older keys have expired",
         ),
-        Reply::Busy { reason } => later("429 Too Many Requests", short_delay(*reason)),
+        Reply::Busy { reason } => Response::not_done("429 Too Many Requests", short_delay(*reason)),
         Reply::PositionGone { oldest, .. } => Response::text(
             "410 Gone",
             format!("the history goes back only to position {}", oldest.0),
@@ -118,6 +118,27 @@ pub(crate) fn too_long() -> Response<'static> {
     )
 }
 
+/// Returns the response to a request of HTTP/1.0 for a list that is too long to be sent at once.
+pub(super) fn needs_chunks() -> Response<'static> {
+    let why = format!(
+        "this list has more than {HTTP_1_0_LIST_LEN_MAX} bytes, and HTTP/1.0 could not show if it \
+         broke off. Use HTTP/1.1 (in nginx: proxy_http_version 1.1), or ask for pages with limit \
+         and after"
+    );
+    Response::text("400 Bad Request", why)
+}
+
+/// Returns the response to a request whose condition fails for a key with this version, or for a
+/// missing key if it is 0.
+pub(super) fn precondition_failed(version: u64) -> Response<'static> {
+    let line = if version > 0 {
+        format!("the version is {version}")
+    } else {
+        "there is no such key".to_owned()
+    };
+    Response::text("412 Precondition Failed", line)
+}
+
 pub(crate) fn too_many() -> Response<'static> {
     refusal(&Reply::Busy { reason: BusyReason::Waiting })
 }
@@ -148,9 +169,5 @@ pub(super) fn no_such_lease() -> Response<'static> {
 }
 
 pub(crate) fn unavailable(why: &str) -> Response<'static> {
-    later("503 Service Unavailable", why)
-}
-
-fn later(status: &'static str, why: &str) -> Response<'static> {
-    Response::text(status, why).with("Retry-After: 1")
+    Response::not_done("503 Service Unavailable", why)
 }

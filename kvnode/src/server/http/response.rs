@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 use std::io::Write;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use httpdate::HttpDate;
 use raft::Index;
 use serde::Serialize;
 
@@ -45,6 +47,13 @@ impl Response<'static> {
         let mut body = serde_json::to_vec(document).expect("memory does not fail");
         body.push(b'\n');
         Response::new(status, body).with("Content-Type: application/json")
+    }
+
+    /// Returns the response to a request that was not carried out, and may be sent again. A proxy
+    /// can use the same status for a request that has reached a node, so a header field tells them
+    /// apart.
+    pub(crate) fn not_done(status: &'static str, why: &str) -> Response<'static> {
+        Response::text(status, why).with("Retry-After: 1").with("Kvraft-Outcome: not-done")
     }
 
     pub(crate) fn not_allowed(methods: &str) -> Response<'static> {
@@ -96,12 +105,19 @@ const PROTECTION: &str = "Cross-Origin-Resource-Policy: same-origin\r\nX-Content
 
 fn head(status: &str, fields: &[&str], closes: bool, out: &mut Vec<u8>) {
     let close = if closes { "Connection: close\r\n" } else { "" };
-    write!(out, "HTTP/1.1 {status}\r\n{PROTECTION}{}{close}\r\n", fields.concat())
+    let date = date(SystemTime::now());
+    write!(out, "HTTP/1.1 {status}\r\nDate: {date}\r\n{PROTECTION}{}{close}\r\n", fields.concat())
         .expect("memory does not fail");
 }
 
+/// Returns `time` as a date of HTTP, within the years 1970 to 9999: `HttpDate` panics on others.
+fn date(time: SystemTime) -> HttpDate {
+    const LAST_SECOND: Duration = Duration::from_secs(253_402_300_799);
+    time.clamp(UNIX_EPOCH, UNIX_EPOCH + LAST_SECOND).into()
+}
+
 /// Begins a response whose length is unknown. HTTP/1.0 has no chunks: there the body ends with the
-/// connection.
+/// connection, which only suits a response that has no proper end.
 pub(crate) fn begin(fields: &str, is_chunked: bool, closes: bool, out: &mut Vec<u8>) {
     head(
         "200 OK",

@@ -16,21 +16,23 @@ pub(super) const OPENAPI: &str = include_str!("../../../../docs/reference/openap
 /// position.
 pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static>> {
     let (route, name) = split(head.path);
-    match (route, head.method) {
-        ("/kv/*", "GET" | "HEAD") => reads::get(head, name),
+    // The response to `HEAD` is that to `GET`, without its body.
+    let method = if head.method == "HEAD" { "GET" } else { head.method };
+    match (route, method) {
+        ("/kv/*", "GET") => reads::get(head, name),
         ("/kv/*", "PUT" | "POST" | "DELETE") => writes::key(head, name),
         ("/kv/*", _) => Err(Response::not_allowed("GET, HEAD, PUT, DELETE, POST")),
 
         ("/kv" | "/kv/", "GET") => reads::list(head.query),
         ("/kv" | "/kv/", "DELETE") => writes::delete_prefix(head),
-        ("/kv" | "/kv/", _) => Err(Response::not_allowed("GET, DELETE")),
+        ("/kv" | "/kv/", _) => Err(Response::not_allowed("GET, HEAD, DELETE")),
 
         ("/txn", "POST") => writes::txn(head),
         ("/txn", _) => Err(Response::not_allowed("POST")),
 
         ("/leases", "GET") => reads::leases(head.query),
         ("/leases", "POST") => writes::grant(head),
-        ("/leases", _) => Err(Response::not_allowed("GET, POST")),
+        ("/leases", _) => Err(Response::not_allowed("GET, HEAD, POST")),
 
         ("/leases/*", "POST" | "DELETE") => writes::renew_or_revoke(head, &name),
         ("/leases/*", _) => Err(Response::not_allowed("POST, DELETE")),
@@ -38,7 +40,7 @@ pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
         ("/locks/*", "GET") => reads::lock(head.query, name),
         ("/locks/*", "POST") => writes::lock(head, name),
         ("/locks/*", "DELETE") => writes::unlock(head, name),
-        ("/locks/*", _) => Err(Response::not_allowed("GET, POST, DELETE")),
+        ("/locks/*", _) => Err(Response::not_allowed("GET, HEAD, POST, DELETE")),
 
         ("/locks" | "/position" | "/whoami", "GET") if !head.query.is_empty() => {
             Err(bad("there are no parameters here"))
@@ -49,15 +51,15 @@ pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
         ("/watch", "GET") => reads::watch(head, now).map(Task::Request),
         ("/history", "GET") => reads::history(head.query),
         ("/locks" | "/position" | "/whoami" | "/watch" | "/history", _) => {
-            Err(Response::not_allowed("GET"))
+            Err(Response::not_allowed("GET, HEAD"))
         }
 
-        ("/", "GET" | "HEAD") => Ok(Task::Respond(page::page())),
-        ("/livez", "GET" | "HEAD") => Ok(Task::Respond(Response::text("200 OK", "alive"))),
-        ("/readyz", "GET" | "HEAD") => Ok(Task::Request(HttpRequestKind::IsReady)),
-        ("/members", "GET" | "HEAD") => Ok(Task::Members),
-        ("/metrics", "GET" | "HEAD") => Ok(Task::Scrape(head.origin.map(str::to_owned))),
-        ("/openapi.yaml", "GET" | "HEAD") => {
+        ("/", "GET") => Ok(Task::Respond(page::page())),
+        ("/livez", "GET") => Ok(Task::Respond(Response::text("200 OK", "alive"))),
+        ("/readyz", "GET") => Ok(Task::Request(HttpRequestKind::IsReady)),
+        ("/members", "GET") => Ok(Task::Members),
+        ("/metrics", "GET") => Ok(Task::Scrape(head.origin.map(str::to_owned))),
+        ("/openapi.yaml", "GET") => {
             let response = Response::new("200 OK", OPENAPI.as_bytes());
             Ok(Task::Respond(response.with("Content-Type: application/yaml")))
         }

@@ -1,6 +1,7 @@
 //! Tests of HTTP requests of every kind, valid or not, on real sockets.
 
 mod applications; // retries, transactions, leases and locks
+mod conformance; // what RFC 9110 and RFC 9112 require
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -55,8 +56,18 @@ impl Host {
         stream
     }
 
-    /// Sends `bytes` on a new connection, closes the sending side, and returns all responses.
+    /// Like [`Host::say_exactly`], but adds `Host` to the requests of HTTP/1.1 if none has it, and
+    /// leaves out the `Date` of the responses.
     fn say(&mut self, bytes: &[u8]) -> String {
+        let mut text = str::from_utf8(bytes).unwrap().to_owned();
+        if !text.contains("\r\nHost:") {
+            text = text.replace(" HTTP/1.1\r\n", " HTTP/1.1\r\nHost: localhost\r\n");
+        }
+        without_date(&self.say_exactly(text.as_bytes()))
+    }
+
+    /// Sends `bytes` on a new connection, closes the sending side, and returns all responses.
+    fn say_exactly(&mut self, bytes: &[u8]) -> String {
         let mut stream = self.connect();
         self.send(&mut stream, bytes);
         let _ = stream.shutdown(Shutdown::Write); // the node may have closed the connection
@@ -88,6 +99,10 @@ impl Host {
     }
 }
 
+fn without_date(responses: &str) -> String {
+    responses.split_inclusive('\n').filter(|line| !line.starts_with("Date: ")).collect()
+}
+
 const ALIVE: &str = "HTTP/1.1 200 OK\r\nCross-Origin-Resource-Policy: \
                      same-origin\r\nX-Content-Type-Options: nosniff\r\nX-Frame-Options: \
                      DENY\r\nCache-Control: no-store\r\nContent-Type: text/plain; \
@@ -112,13 +127,14 @@ fn requests_on_one_connection_are_answered_in_their_order() {
 #[test]
 fn http_1_0_and_connection_close_get_one_response_before_the_connection_closes() {
     let mut host = Host::start();
-    for request in
-        ["GET /livez HTTP/1.0\r\n\r\n", "GET /livez HTTP/1.1\r\nconnection: te, Close\r\n\r\n"]
-    {
+    for request in [
+        "GET /livez HTTP/1.0\r\n\r\n",
+        "GET /livez HTTP/1.1\r\nHost:\r\nconnection: te, Close\r\n\r\n",
+    ] {
         let mut stream = host.connect();
         host.send(&mut stream, [request, request].concat().as_bytes());
         assert_eq!(
-            host.read_to_end(stream),
+            without_date(&host.read_to_end(stream)),
             ALIVE.replace("\r\n\r\n", "\r\nConnection: close\r\n\r\n"),
             "one answer"
         );
@@ -157,7 +173,8 @@ fn an_oversized_or_malformed_http_request_gets_an_error_that_its_client_can_read
     let many = "a: b\r\n".repeat(HTTP_HEADERS_MAX + 1);
     let body = "x".repeat(HTTP_BODY_LEN_MAX + 1);
     for (request, status) in [
-        (format!("GET /{long} HTTP/1.1\r\n\r\n"), "431 "),
+        (format!("GET /{long} HTTP/1.1\r\n\r\n"), "414 "),
+        (format!("GET / HTTP/1.1\r\nField: {long}\r\n\r\n"), "431 "),
         (long, "431 "),
         (format!("GET / HTTP/1.1\r\n{many}\r\n"), "431 "),
         (format!("PUT /livez HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len()), "413 "),
@@ -197,7 +214,7 @@ fn expect_100_continue_is_answered_exactly_once() {
     let mut stream = host.connect();
     host.send(
         &mut stream,
-        b"PUT /kv/k HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n",
+        b"PUT /kv/k HTTP/1.1\r\nHost:\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n",
     );
     let mut buffer = [0; 100];
     let told = loop {
@@ -243,7 +260,7 @@ fn incomplete_and_unanswered_requests_time_out() {
     assert_eq!(host.read_to_end(silent), "");
 
     let mut half = host.connect();
-    host.send(&mut half, b"PUT /kv/k HTTP/1.1\r\nContent-Length: 2\r\n\r\na");
+    host.send(&mut half, b"PUT /kv/k HTTP/1.1\r\nHost:\r\nContent-Length: 2\r\n\r\na");
     let has_begun = |connection: &Connection| {
         matches!(
             &connection.state, ConnectionState::Client(client) if client.unfinished_since.is_some()
@@ -297,11 +314,13 @@ fn an_invalid_key_request_gets_an_error_status_and_writes_nothing() {
         ("PUT /kv/k?ttl=1ms HTTP/1.1\r\n", "400 "),
         ("POST /kv/k?incr=1.5 HTTP/1.1\r\n", "400 "),
         ("GET /kvs HTTP/1.1\r\n", "404 "),
-        ("PUT /kv/k HTTP/1.1\r\nIf-Match: *\r\n", "400 "),
-        ("PUT /kv/k HTTP/1.1\r\nIf-Match: \"1\", \"2\"\r\n", "400 "),
-        ("PUT /kv/k HTTP/1.1\r\nIf-Match: \"1\"\r\nIf-Match: \"1\"\r\n", "400 "),
-        ("PUT /kv/k HTTP/1.1\r\nIf-Match: \"1\"\r\nIf-None-Match: *\r\n", "400 "),
-        ("PUT /kv/k HTTP/1.1\r\nIf-None-Match: \"1\"\r\n", "400 "),
+        ("PUT /kv/k HTTP/1.1\r\nIf-Match: *\r\n", "412 "),
+        ("PUT /kv/k HTTP/1.1\r\nIf-Match:\r\n", "400 "),
+        ("PUT /kv/k HTTP/1.1\r\nIf-None-Match:\r\n", "400 "),
+        ("PUT /kv/k HTTP/1.1\r\nIf-None-Match: *, \"1\"\r\n", "400 "),
+        ("PUT /kv/k HTTP/1.1\r\nIf-None-Match: \"1\r\n", "400 "),
+        ("PUT /kv/k HTTP/1.1\r\nContent-Range: bytes 8-9/10\r\n", "400 "),
+        ("POST /kv/k?append HTTP/1.1\r\nContent-Range: bytes 8-9/10\r\n", "400 "),
         ("PUT /kv/k HTTP/1.1\r\nOrigin: http://h\r\n", "403 "),
         ("GET /kv/k HTTP/1.1\r\nHost: example.org\r\n", "403 "),
         ("DELETE /kv/k HTTP/1.1\r\nIf-Match: \"1\"\r\n", "412 "),
@@ -473,6 +492,9 @@ fn part() -> impl Strategy<Value = Vec<u8>> {
         "\r\n\r\n",
         "\n",
         ":",
+        "Host: [::1]:1\r\n",
+        "http://h",
+        "HEAD ",
         "Content-Length: 5\r\n",
         "Transfer-Encoding: chunked\r\n",
         "0\r\n",

@@ -10,6 +10,7 @@ use super::outcomes::Subject;
 use super::parameters::{
     Parameter, bad, duration, fencing_token, flag, lease_id, new_lease, number, parameters,
 };
+use super::preconditions::KeyCondition;
 use super::refusal::{rejected, rejected_at};
 use super::response::Response;
 use super::sessions::Idempotency;
@@ -25,7 +26,7 @@ pub(crate) struct Write {
 #[derive(Debug)]
 enum Action {
     /// A write of one key. The request body is the value to put or append.
-    Key { key: Vec<u8>, verb: Verb, expected: Option<Condition<'static>> },
+    Key { key: Vec<u8>, verb: Verb, expected: Option<KeyCondition> },
     /// A transaction, which the request body contains as JSON.
     Txn,
     /// An operation that the URL describes completely. The request body must be empty.
@@ -42,7 +43,7 @@ enum Verb {
 
 /// Handles `PUT`, `POST` and `DELETE` of `/kv/KEY`.
 pub(super) fn key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'static>> {
-    let expected = expected(head)?;
+    let expected = head.preconditions.for_write()?;
     let (verb, since) = match head.method {
         "PUT" => {
             let [ttl, lease, since] = parameters(head.query, ["ttl", "lease", "since"])?;
@@ -50,9 +51,6 @@ pub(super) fn key(head: &Head<'_>, key: Vec<u8>) -> Result<Task, Response<'stati
         }
         "POST" => match parameters(head.query, ["append", "incr", "since"])? {
             [Some(_), None, since] => (Verb::Append, since),
-            [None, Some(_), _] if expected.is_some() => {
-                return Err(bad("incr takes no condition: use PUT with If-Match"));
-            }
             [None, Some(amount), since] if amount.is_empty() => (Verb::Incr(1), since),
             [None, Some(amount), since] => {
                 let why = "incr is a whole number, such as 5 or -1";
@@ -120,14 +118,18 @@ pub(super) fn unlock(head: &Head<'_>, name: Vec<u8>) -> Result<Task, Response<'s
 }
 
 /// Returns the `Task::Write` for `action`, after parsing the idempotency key and `since`. Fails if
-/// these are invalid, or if a write other than of one key has `If-Match` or `If-None-Match`.
+/// these are invalid, if the body is only a part, or if a write other than of one key has `If-Match`
+/// or `If-None-Match`.
 fn task(
     head: &Head<'_>,
     since: Parameter,
     subject: Subject,
     action: Action,
 ) -> Result<Task, Response<'static>> {
-    if head.if_match.or(head.if_none_match).is_some() && !matches!(action, Action::Key { .. }) {
+    if head.is_partial {
+        return Err(bad("Content-Range is not supported: send the whole value, or use ?append"));
+    }
+    if !head.preconditions.is_empty() && !matches!(action, Action::Key { .. }) {
         return Err(bad("only a write of one key takes a condition: use the checks of POST /txn"));
     }
     let idempotency = Idempotency::parse(head.idempotency_key, since)?;
@@ -144,7 +146,8 @@ impl Write {
         then: impl FnOnce(&Op<'_>) -> Result<T, Response<'static>>,
     ) -> Result<T, Response<'static>> {
         let owned = match self.action {
-            Action::Key { ref key, verb, expected } => {
+            Action::Key { ref key, verb, ref expected } => {
+                let expected = expected.as_ref().map(KeyCondition::borrow);
                 let write = verb.with_value(body, expected)?;
                 return then(&Op::Key { key, only_if: expected, write });
             }
@@ -189,20 +192,5 @@ fn parse_txn(body: &[u8]) -> Result<OwnedOp, Response<'static>> {
         Ok(request) => Ok(request.op),
         Err(TxnError::Malformed(why)) => Err(bad(&why)),
         Err(TxnError::Rejected { place, reason }) => Err(rejected_at(&place, reason)),
-    }
-}
-
-/// Parses `If-Match` and `If-None-Match` into the condition of a write.
-fn expected(head: &Head<'_>) -> Result<Option<Condition<'static>>, Response<'static>> {
-    match (head.if_match, head.if_none_match) {
-        (None, None) => Ok(None),
-        (None, Some("*")) => Ok(Some(Condition::Absent)),
-        (Some(tag), None) => {
-            let version = number(tag.trim_matches('"').as_bytes());
-            version
-                .map(|version| Some(Condition::Version(version)))
-                .ok_or_else(|| bad("If-Match takes one version, as an ETag of this key"))
-        }
-        _ => Err(bad("a write takes If-Match with a version, or If-None-Match: *")),
     }
 }

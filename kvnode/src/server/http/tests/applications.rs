@@ -13,15 +13,15 @@ use crate::server::network::client_id;
 const KEYED: &str = "Idempotency-Key: one\r\n";
 
 #[derive(PartialEq, Debug)]
-struct Answer {
-    status: u16,
-    head: String,
-    body: String,
+pub(super) struct Answer {
+    pub(super) status: u16,
+    pub(super) head: String,
+    pub(super) body: String,
 }
 
 impl Answer {
     #[track_caller]
-    fn expect(self, status: u16) -> Answer {
+    pub(super) fn expect(self, status: u16) -> Answer {
         assert_eq!(self.status, status, "{self:?}");
         self
     }
@@ -34,11 +34,11 @@ impl Answer {
 impl Host {
     /// Sends an HTTP request with an empty body, and returns the response. `line` is the method and
     /// the path, such as `GET /kv/k`.
-    fn ask(&mut self, line: &str) -> Answer {
+    pub(super) fn ask(&mut self, line: &str) -> Answer {
         self.ask_with(line, "", "")
     }
 
-    fn ask_with(&mut self, line: &str, fields: &str, body: &str) -> Answer {
+    pub(super) fn ask_with(&mut self, line: &str, fields: &str, body: &str) -> Answer {
         let len = body.len();
         let request = format!("{line} HTTP/1.0\r\n{fields}Content-Length: {len}\r\n\r\n{body}");
         let text = self.say(request.as_bytes());
