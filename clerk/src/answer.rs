@@ -142,7 +142,7 @@ pub struct ListPage<T> {
 pub struct Identity {
     /// The user, or `None` if the credentials belong to no user.
     pub user: Option<User>,
-    /// Whether roles are enforced. Otherwise every client may do everything.
+    /// Whether this client needs roles. Otherwise it may do everything.
     pub enforced: bool,
 }
 

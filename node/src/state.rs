@@ -12,11 +12,13 @@ pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
 pub(crate) mod idempotency; // the idempotency keys of the last hour
 pub(crate) mod keyspace; // keys, and what writes do to them
+pub(crate) mod lease_access; // who may use a lease
 pub(crate) mod leases; // leases, and which keys belong to them
 pub(crate) mod locks; // named locks and their queues
 pub(crate) mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
+pub(crate) mod past_access; // how much of the past a user may read
 pub(crate) mod sessions; // makes a repeated write run only once
 pub(crate) mod snapshot; // conversion to and from the content of a snapshot
 pub(crate) mod users; // users and their roles
@@ -30,7 +32,7 @@ use members::Members;
 use raft::{EntryHeader, EntryId, EntryKind, Index, NodeId};
 use sessions::{Admission, Sessions};
 use users::Users;
-use wire::client::{WriteError, Written};
+use wire::client::{WriteError, WriteOutcome, Written};
 use wire::command::{ClusterLevel, Command, Op, WriteId};
 use wire::{Author, DecodedOp, Holder, IdempotencyKey, KeyRecord, LeaseStatus, LockClaim};
 
@@ -138,6 +140,7 @@ impl State {
         self.level.apply(level);
         if before < wire::LEVEL_0_5 && wire::LEVEL_0_5 <= self.level.level {
             self.idempotency_keys.add_sessions(&self.sessions, time_ms);
+            self.users.limit_present_users();
         }
     }
 
@@ -264,7 +267,10 @@ impl State {
                     let op = &op.decoded();
                     let result = match key {
                         Some(key) => self.run_keyed(index, time_ms, author, &key, &write_id, op),
-                        None => self.run_write(index, time_ms, author, author.user, &write_id, op),
+                        None => {
+                            let owner = self.session_owner(author.user, op);
+                            self.run_write(index, time_ms, author, owner, &write_id, op)
+                        }
                     };
                     let Some(result) = result else { return Ok(None) };
                     Change::Write(write_id, result)
@@ -302,24 +308,14 @@ impl State {
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }
 
-    /// Returns whether `op` uses a lease that `user` may not use, although the leader has
-    /// authorized the write. This can happen because earlier entries were applied in between: the
-    /// lease can get a key outside the user's roles, and a lease id that a client has chosen can
-    /// get a new owner.
-    fn uses_foreign_lease(&self, user: &str, op: &DecodedOp<'_>) -> bool {
-        let is_renewal = matches!(op.op(), Op::Lease(wire::LeaseOp::Keep { .. }));
-        let checks_keys = wire::LEVEL_0_4 <= self.level.level && !is_renewal;
-        let has_foreign_keys = |lease| {
-            self.users.get(user).is_none_or(|user| self.keyspace.outside_of(lease, user).is_some())
-        };
-        let is_foreign = |lease: wire::LeaseId| {
-            let Some(holder) = self.keyspace.leases.holder(lease) else { return false };
-            let is_anothers = !holder.user.is_empty() && holder.user != user;
-            lease.position().is_none() && is_anothers || checks_keys && has_foreign_keys(lease)
-        };
-        !user.is_empty()
-            && op.leases().into_iter().any(is_foreign)
-            && !self.users.get(user).is_some_and(users::is_admin)
+    /// Returns the user who owns the session of a write by `author`. A change of users has an author
+    /// even if its client needs no roles, but the sessions of such a client have no owner.
+    fn session_owner<'a>(&self, author: &'a str, op: &DecodedOp<'_>) -> &'a str {
+        let is_open = matches!(op.op(), Op::User(_))
+            && wire::LEVEL_0_5 <= self.level.level
+            && !self.users.are_enforced()
+            && !self.users.limited.contains(author);
+        if is_open { "" } else { author }
     }
 
     /// Like `run_write`, for a write with an idempotency key.
@@ -344,6 +340,19 @@ impl State {
         Some(result)
     }
 
+    /// Returns the outcome of a write that the user `name` may not make in the present state,
+    /// although its roles allow it. Otherwise notes which leases the user is using.
+    fn check_access(&mut self, name: &str, op: &DecodedOp<'_>) -> Option<WriteOutcome> {
+        if name.is_empty() {
+            return None;
+        }
+        if self.uses_foreign_lease(name, op) {
+            return Some(WriteError::LeaseNotFound.into());
+        }
+        self.note_use_of_leases(name, op);
+        self.refuse_hidden_read(name, op)
+    }
+
     /// Executes a write, unless its session, which belongs to `owner`, shows that it must not run.
     /// Returns `None` if the turn's allowance is spent; the next call then continues the write.
     fn run_write(
@@ -363,14 +372,19 @@ impl State {
         if begun.is_none() && self.is_cached(owner, write_id, op) {
             return Some(WriteResult::Cached);
         }
-        let uses_foreign_lease = self.uses_foreign_lease(author.user, op);
+        let refusal = if begun.is_none() { self.check_access(author.user, op) } else { None };
+        let is_level_7 = wire::LEVEL_0_5 <= self.level.level;
         let at_index = |outcome| Written { outcome, position: index };
         let mut written = None;
         let admission = self.sessions.admit(owner, write_id, index, time_ms, || {
             let so_far = begun.unwrap_or_else(|| match op.op() {
-                _ if uses_foreign_lease => at_index(WriteError::LeaseNotFound.into()),
+                _ if let Some(outcome) = refusal => at_index(outcome),
                 Op::User(op) => {
-                    let outcome = self.users.apply(author.user, op);
+                    let outcome = if is_level_7 {
+                        self.users.apply_at(author.user, op, self.keyspace.history.now(index))
+                    } else {
+                        self.users.apply(author.user, op)
+                    };
                     self.keyspace.work.add(STEP_WORK * self.users.encoded_len());
                     at_index(outcome)
                 }

@@ -270,7 +270,7 @@ fn an_interrupted_revert_can_be_continued_after_compaction() {
     fill(&cluster, "a/", 1024, 0);
     let then = fill(&cluster, "b/", 10, 0);
     let app = add_users(&mut cluster);
-    after(&cluster, &["delete --all", "user grant app read --all", "user grant app write a/"]);
+    after(&cluster, &["user grant app read --all", "user grant app write a/", "delete --all"]);
     let ran = run(&cluster, 5, &format!("revert --all --to {then} --yes --token-file {app}"));
     let said = ran.expect_output(&["1024 of 1034 keys reverted"]).stderr;
     let finish = said[said.rfind("revert --continue").expect("a command")..].trim_end();
@@ -291,20 +291,23 @@ fn a_revert_restores_a_deleted_key_and_value_of_maximum_length() {
 }
 
 #[test]
-fn current_roles_control_access_to_past_values() {
+fn a_user_reads_past_values_only_with_a_role_that_it_has_had_since_then() {
     let mut cluster = Cluster::start(1);
     let app = add_users(&mut cluster);
-    let then = after(&cluster, &["user grant app write lost", "put lost old", "put won old"]);
+    after(&cluster, &["user grant app write lost", "user grant app read kept"]);
+    let then = after(&cluster, &["put lost old", "put kept old", "put won old"]);
     after(&cluster, &["delete --all", "user revoke app write lost", "user grant app read won"]);
     let as_app =
         |code, line: &str| run(&cluster, code, &format!("{line} --token-file {app}")).stdout;
     for line in ["get --at @", "scan --at @", "diff --at @", "revert --dry-run --to @", "history"] {
         let line = line.replace('@', &then.to_string());
-        assert!(String::from_utf8_lossy(&as_app(0, &format!("{line} won"))).contains("old"));
+        assert!(String::from_utf8_lossy(&as_app(0, &format!("{line} kept"))).contains("old"));
+        let too_old = if line == "history" { 1 } else { 7 };
+        assert_eq!(as_app(too_old, &format!("{line} won")), b"");
         assert_eq!(as_app(5, &format!("{line} lost")), b"");
     }
     for line in
-        [&format!("revert won -y --to {then}"), &format!("compact {then}"), "cluster history 4MiB"]
+        [&format!("revert kept -y --to {then}"), &format!("compact {then}"), "cluster history 4MiB"]
     {
         as_app(5, line);
     }
@@ -448,7 +451,7 @@ fn likely_mistakes_in_a_command_get_a_hint() {
         (&format!("revert app/* --to {position} --yes"), "did you mean --prefix=app/?"),
         ("delete --prefix app/*", "did you mean app/?"),
         ("user grant app write web/*", "did you mean web/?"),
-        ("user grant app write web/", "no role is enforced"),
+        ("user grant app write web/", "there is no admin yet"),
     ] {
         run(&cluster, 0, line).expect_output(&[hint]);
     }

@@ -423,3 +423,33 @@ fn with_tls_a_user_is_known_by_its_certificate_or_by_a_token() {
         .expect_code(5)
         .expect_output(&["only users may read k"]);
 }
+
+#[test]
+fn a_removed_users_certificate_stays_out_when_it_is_renewed_and_the_name_is_used_again() {
+    let mut secure = Secure::prepare(3);
+    secure.certs(["client", "app"]);
+    secure.cluster.start_all();
+    secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);
+    wait_until("the level has risen", WAIT_MAX, || {
+        let level = secure.kvcli(&["status", "-o", "json"]).stdout;
+        String::from_utf8_lossy(&level).contains(&format!("\"level\":{}", wire::LEVEL_MAX))
+    });
+    for line in ["add app", "remove app", "add app", "grant app write app/"] {
+        secure.kvcli(&Vec::from_iter(["user"].into_iter().chain(line.split(' ')))).expect_code(0);
+    }
+    // Followers pass the age of the certificate on to the leader.
+    let puts_exit_with = |code| {
+        for node in &secure.cluster.nodes {
+            let url = format!("--endpoints={}", node.client_addr);
+            let pem = format!("--tls={}/client-app.pem", secure.certs.display());
+            CommandOutput::run(kvcli_command([&url, &pem, "put", "app/k", "v"]), b"")
+                .expect_code(code);
+        }
+    };
+    puts_exit_with(5);
+    secure.certs(["renew", "client-app"]);
+    puts_exit_with(5);
+    std::fs::remove_file(secure.certs.join("client-app.key")).expect("the old key");
+    secure.certs(["client", "app"]);
+    puts_exit_with(0);
+}

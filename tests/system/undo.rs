@@ -111,10 +111,11 @@ fn a_revert_that_leaves_out_an_expired_key_fails_although_it_reverts_the_others(
 fn a_continued_revert_fails_if_its_plan_has_left_out_a_key() {
     let mut cluster = Cluster::start(1);
     fill(&cluster, "a/", 1024, 0);
+    let app = add_users(&mut cluster);
+    after(&cluster, &["user grant app read --all", "user grant app write a/"]);
     text(&cluster, "put --ttl 2h b/leased v");
     let then = put_and_let_expire(&cluster, "gone");
-    let app = add_users(&mut cluster);
-    after(&cluster, &["delete --all", "user grant app read --all", "user grant app write a/"]);
+    text(&cluster, "delete --all");
     let said = run(&cluster, 5, &format!("revert --all --to {then} -y --token-file {app}")).stderr;
     let finish = said[said.rfind("revert --continue").expect("a command")..].trim_end();
     run(&cluster, 1, finish).expect_output(&["1 key whose lease has ended"]);
@@ -126,7 +127,7 @@ fn a_refused_revert_leaves_no_new_lease_behind() {
     let mut cluster = Cluster::start(1);
     let then = after(&cluster, &["put --ttl 1h a/1 v", "put --ttl 2h a/2 v", "put --ttl 3h b v"]);
     let app = add_users(&mut cluster);
-    after(&cluster, &["delete --all", "user grant app read --all", "user grant app write a/"]);
+    after(&cluster, &["user grant app read --all", "user grant app write a/", "delete --all"]);
     let revert = format!("revert --to {then} -y --token-file {app}");
     run(&cluster, 5, &format!("{revert} --all"));
     assert_eq!(text(&cluster, "-ojsonl lease list"), "");

@@ -37,7 +37,7 @@ fn users_added_to_a_running_cluster_can_do_only_what_their_roles_allow() {
     assert!(
         cluster
             .log(0)
-            .contains("there is no admin yet, so every client may read and write everything"),
+            .contains("there is no admin yet, so every client without a role may read and write"),
         "{}",
         cluster.log(0)
     );
@@ -63,11 +63,13 @@ fn users_added_to_a_running_cluster_can_do_only_what_their_roles_allow() {
     as_ann(&["user", "grant", "app", "write", "app/"]).expect_code(0);
     let app = token(&cluster, Some(&ann), "app");
     let as_app = |args: &[&str]| kvcli_as(&cluster, &app, args);
+    let since = as_app(&["scan", "app/", "--count", "-o", "json"]).expect_code(0).stdout;
+    let since = serde_json::from_slice::<serde_json::Value>(&since).expect("JSON");
     for args in [
         &["put", "app/y", "1"][..],
         &["get", "app/x", "app/y"],
         &["scan", "app/"],
-        &["watch", "app/", "--since", "1", "--limit", "1"],
+        &["watch", "app/", "--since", &since["position"].to_string(), "--limit", "1"],
         &["--namespace", "app", "dump"],
         &["lock", "app/lock", "--", "true"],
         &["lock", "--list"],

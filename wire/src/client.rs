@@ -258,7 +258,7 @@ encoded! {
         Caller {
             /// The user, or `None` if the credentials belong to no user.
             user: Option<User>,
-            /// Whether roles are enforced. Otherwise every client may do everything.
+            /// Whether this client needs roles. Otherwise it may do everything.
             enforced: bool,
         } = 25,
         /// A part of a backup.

@@ -70,7 +70,8 @@ pub use command::owned_op::OwnedOp;
 pub use command::txn::{Compare, Operand, Relation, Step, Txn};
 pub use command::txn_builder::TxnBuilder;
 pub use command::user::{
-    AccessToken, Author, Credentials, Grant, Holder, Role, TokenHash, User, UserError, UserOp,
+    AccessToken, Author, CertifiedName, Credentials, Grant, Holder, Role, TokenHash, User,
+    UserError, UserOp,
 };
 pub use command::write::{Condition, Write};
 pub use command::{

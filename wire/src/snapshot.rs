@@ -22,6 +22,9 @@
 //! |   15 | a `SavedBranch`                     | by prefix          |
 //! |   16 | a `SavedKeyUsage`                   | by minute and name; level 7 |
 //! |   17 | several `Fingerprint`s              | by the first 16 bits, then by age; level 7 |
+//! |   18 | a `SavedLimitedName`                | by name, after type 7; level 7 |
+//! |   19 | a `SavedRoleStart`                  | by prefix, after its name; level 7 |
+//! |   20 | a `SavedLease` that stays open      | as those of type 4; level 7 |
 //! |   23 | the time left (8 bytes) and a `SavedChange` | as those of type 13; level 7 |
 //! |   24 | a `SavedClocks`                     | one at most, after type 11; level 7 |
 //!
@@ -33,8 +36,10 @@
 //! ignores such fields, and refuses the snapshot because of the level in its head, before it meets
 //! such a record.
 
+mod access; // what limits a user besides its roles
 mod idempotency; // the idempotency keys of the last hour
 
+pub use access::{SavedLimitedName, SavedRoleStart};
 use byteorder::{ByteOrder, LE};
 pub use idempotency::{Fingerprint, SavedKeyUsage};
 use raft::{DiskId, Index, NodeId, Start};
@@ -73,6 +78,9 @@ mod record_type {
     pub(super) const BRANCH: u8 = 15;
     pub(super) const KEY_USAGE: u8 = 16;
     pub(super) const FINGERPRINTS: u8 = 17;
+    pub(super) const LIMITED_NAME: u8 = 18;
+    pub(super) const ROLE_START: u8 = 19;
+    pub(super) const OPEN_LEASE: u8 = 20;
     pub(super) const LEASED_CHANGE: u8 = 23;
     pub(super) const CLOCKS: u8 = 24;
 }
@@ -133,6 +141,9 @@ encoded! {
         /// Whether the lease was created implicitly by a put or lock request with a TTL, and so is
         /// removed with the last key or lock that uses it.
         pub is_own: bool,
+        /// Whether every writer may renew the lease, because it had no owner and no keys when a user
+        /// first used it.
+        pub stays_open: bool as access::InType,
         /// The client that has created the lease.
         pub holder: Holder as Trailing<Holder>,
     }
@@ -333,6 +344,10 @@ pub enum Record<'a> {
     Head(SnapshotHead),
     /// A user with its tokens and roles.
     User(User),
+    /// A name whose clients need roles even while the cluster has no admin.
+    LimitedName(SavedLimitedName<'a>),
+    /// The log position from which a user may read the past of some keys.
+    RoleStart(SavedRoleStart<'a>),
     /// A session, with the name of its user. Empty: it has none.
     Session(String, SavedSession),
     /// The log index up to which one user's client sessions may have been evicted.
@@ -482,7 +497,8 @@ impl SavedLease {
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::LEASE, |out| SavedLease::write(self, out));
+        let code = if self.stays_open { record_type::OPEN_LEASE } else { record_type::LEASE };
+        encode_record(out, code, |out| SavedLease::write(self, out));
     }
 }
 
@@ -535,6 +551,9 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         record_type::LEASE => Record::Lease(decode(body)?),
         record_type::CLAIM => Record::Claim(decode(body)?),
         record_type::USER => Record::User(decode(body)?),
+        record_type::LIMITED_NAME => Record::LimitedName(decode(body)?),
+        record_type::ROLE_START => Record::RoleStart(decode(body)?),
+        record_type::OPEN_LEASE => Record::Lease(SavedLease { stays_open: true, ..decode(body)? }),
         record_type::REWRITTEN_KEY => {
             let mut reader = Reader::new(body);
             let lease = Option::<LeaseId>::read(&mut reader, "lease")?;
@@ -615,7 +634,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let mut header = Reader::new(bytes);
     let code = header.u8("record type")?;
     let len = u32::read(&mut header, "record length")? as usize;
-    let is_known = (record_type::HEAD..=record_type::FINGERPRINTS).contains(&code)
+    let is_known = (record_type::HEAD..=record_type::OPEN_LEASE).contains(&code)
         || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code);
     if !is_known {
         return Err(unknown_type(code));
@@ -807,6 +826,7 @@ mod tests {
         id: LeaseId(std::num::NonZeroU64::new(8).unwrap()),
         ttl_ms: 5,
         end_ms: 6,
+        stays_open: false,
         renewed: Index(9),
         is_own: true,
         holder: Holder { user: String::new(), host: String::new(), since_ms: 0 },
@@ -973,6 +993,8 @@ mod tests {
                         Record::Lease(lease) => lease.encode(&mut again),
                         Record::Claim(claim) => claim.encode(&mut again),
                         Record::User(user) => user.encode(&mut again),
+                        Record::LimitedName(name) => name.encode(&mut again),
+                        Record::RoleStart(start) => start.encode(&mut again),
                     }
                     // An announced address that equals the initial one may be included. Everything
                     // else has only one encoding.

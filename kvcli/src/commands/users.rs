@@ -159,7 +159,8 @@ fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     {
         warn(
             settings.mode,
-            "no role is enforced until there is an admin: kvcli user grant NAME admin --all",
+            "there is no admin yet, so clients without a role may still do everything: kvcli user \
+             grant NAME admin --all",
         );
     }
     Ok(())
@@ -262,7 +263,7 @@ fn whoami(settings: &Settings) -> Result<(), Failure> {
         }
         Identity { user: Some(user), .. } => show(&[user], settings),
         Identity { enforced: false, .. } => Err(Failure::No(
-            "not a user. There is no admin yet, so every client may do everything".to_owned(),
+            "not a user. There is no admin yet, so this client may do everything".to_owned(),
         )),
         _ => Err(Failure::No(
             "not a user: set --token-file, or --tls with a certificate whose common name is that \

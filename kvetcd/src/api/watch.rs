@@ -476,7 +476,9 @@ impl Watch {
                 (self.wants_deletes, EventKind::Delete, kv)
             }
         };
-        let prev_kv = event.previous.filter(|_| self.watcher.topic().prev_kv).map(KeyValue::from);
+        // A record without writes stands for one from before the user's role.
+        let previous = event.previous.filter(|previous| previous.writes > 0);
+        let prev_kv = previous.filter(|_| self.watcher.topic().prev_kv).map(KeyValue::from);
         is_wanted.then_some(Event { kind: kind as i32, kv: Some(kv), prev_kv })
     }
 }

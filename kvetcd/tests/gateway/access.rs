@@ -8,7 +8,7 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, CommandOutput, programs};
 use tonic::Code;
 
-use crate::client::{Client, Streams};
+use crate::client::{Client, Streams, revision};
 use crate::server::{Server, start};
 
 pub(crate) const DENIED: &str = "7 etcdserver: permission denied";
@@ -88,6 +88,26 @@ fn roles_apply_at_every_gateway_and_a_removed_user_loses_access() {
     assert_eq!(empty.next().unwrap_err(), INVALID);
     assert_eq!(app.get("app/k").unwrap_err(), INVALID);
     assert_eq!(log_in(&gateway, "app", &token(&cluster, "app")).err().unwrap(), FAILED);
+}
+
+#[test]
+fn a_new_role_is_enforced_without_an_admin_and_works_from_the_current_revision() {
+    let (cluster, gateway) = start("");
+    let hidden = gateway.put("app/k", "secret").unwrap();
+    run(
+        &cluster,
+        "kvcli delete app/k; kvcli user add app; kvcli user token app app.token
+        kvcli user grant app read app/",
+    );
+    let app = log_in(&gateway, "app", &token(&cluster, "app")).unwrap();
+    assert_eq!(app.put("app/k", "").unwrap_err(), DENIED);
+    let list = |revision| app.call("kv/range", json!({"key": "app/k", "revision": revision}));
+    assert!(list(hidden).unwrap_err().contains("compacted"));
+    let current = revision(&list(0).unwrap());
+    assert!(list(current).is_ok());
+    let mut stream = app.watch(json!({"key": "app/k", "start_revision": current, "prev_kv": true}));
+    let events = stream.events();
+    assert!(events[0]["type"] == "DELETE" && events[0]["prev_kv"].is_null(), "{events:?}");
 }
 
 #[test]

@@ -208,7 +208,8 @@ fn sign(
     let number = getrandom::u64().map_err(|error| {
         Exit::Io.with_message(format!("the system has no random bytes: {error}"))
     })?;
-    params.serial_number = Some(number.into());
+    let key_since_ms = issued::key_since_ms(dir, file, &key.subject_public_key_info());
+    params.serial_number = Some(tls::Certificate::new_serial(key_since_ms, number).into());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages.clone_from(&subject.purposes);
     params.use_authority_key_identifier_extension = true;

@@ -286,6 +286,15 @@ impl<W: Write> Printer<W> {
                     user.grants.iter().map(|grant| role(grant.role, &grant.prefix)).collect();
                 self.line(format!("    user {} {}", bytes(user.name.as_bytes()), roles.join(", ")));
             }
+            snapshot::Record::LimitedName(limited) => {
+                let removed =
+                    limited.removed_ms.map(|ms| format!(", removed at {ms}ms since 1970"));
+                let name = bytes(limited.name.as_bytes());
+                self.line(format!("    {name} needs roles{}", removed.unwrap_or_default()));
+            }
+            snapshot::Record::RoleStart(start) => {
+                self.line(format!("      reads {} from {}", bytes(start.prefix), start.position));
+            }
             snapshot::Record::Lease(lease) => {
                 let id = lease.id;
                 let ttl_ms = lease.ttl_ms;

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use raft::{Index, Raft};
 use wire::{
-    BusyReason, Compare, Condition, Credentials, DecodedOp, LeaseId, LeaseOp, LockOp, Op, Query,
-    Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
+    BusyReason, CertifiedName, Compare, Condition, Credentials, DecodedOp, LeaseId, LeaseOp,
+    LockOp, Op, Query, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
 };
 
 use super::request_id::{Caller, RequestId};
@@ -16,7 +16,10 @@ use super::withdrawals::{Withdrawal, Withdrawals};
 use crate::new_cluster::old_holders::RECOVERY;
 use crate::replica::Replica;
 use crate::state::State;
+use crate::state::lease_access::LeaseUse;
 use crate::state::locks::ClaimId;
+use crate::state::map::key::KeyRange;
+use crate::state::past_access::VisibleFrom;
 use crate::state::sessions::Admission;
 use crate::state::users::{FIRST_ADMIN, is_admin};
 
@@ -145,17 +148,15 @@ impl<'a> Access<'a> {
             Query::WhoIs { .. } => Ok(()),
             // Without keys it only proves that a majority answers, as `kvcli wait` needs.
             Query::Get { keys, .. } => keys.iter().try_for_each(|key| need(user, Role::Read, key)),
-            // Today's roles decide about old values, too.
+            // Old values need today's roles, and `visible_from` limits how old they may be.
             Query::Range { read, .. } => {
                 need_range(user, Role::Read, &read.from, read.to.as_deref())
             }
             Query::Events(read) => need_range(user, Role::Read, &read.from, read.to.as_deref()),
-            // This returns no keys, only the TTL, which a gateway reads with each renewal.
-            Query::LeaseKeys { lease, from: None } if self.shares_imported_lease(user, *lease) => {
-                Ok(())
-            }
-            Query::LeaseKeys { lease, .. } => {
-                need(user, Role::Read, b"").or_else(|_| self.need_lease(user, *lease))
+            Query::LeaseKeys { lease, from } => {
+                // Without keys it returns only the TTL, which a gateway reads with each renewal.
+                let usage = if from.is_none() { LeaseUse::Renew } else { LeaseUse::Revoke };
+                need(user, Role::Read, b"").or_else(|_| self.need_lease(user, *lease, usage))
             }
             // A scan belongs to its connection, and ends with its role. The lists have only what
             // the user may see.
@@ -166,6 +167,7 @@ impl<'a> Access<'a> {
             Query::WaitLock { name, token, unused: true, .. } => {
                 self.need_claim(user, name, *token)
             }
+            Query::Users if self.is_setting_up(user) => Ok(()),
             Query::Users | Query::Backup { .. } => need(user, Role::Admin, b""),
             // These also hold the values that were overwritten or deleted.
             Query::Base | Query::Log { .. } => need(user, Role::Admin, b""),
@@ -176,17 +178,15 @@ impl<'a> Access<'a> {
         match *op.op() {
             Op::Key { key, .. } | Op::Lock(LockOp::Claim { name: key, .. }) => {
                 need(user, Role::Write, key)?;
-                op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease))
+                self.need_leases(user, op)
             }
             Op::Lock(LockOp::Cache { prefix, .. }) => need(user, Role::Write, prefix),
             Op::Lock(LockOp::Release { name, token }) => self.need_claim(user, name, token),
             Op::Lease(LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }) => {
                 need_any(user, Role::Write)
             }
-            Op::Lease(LeaseOp::Keep { lease }) if self.shares_imported_lease(user, lease) => Ok(()),
-            Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
-                self.need_lease(user, lease)
-            }
+            Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. }) => self.need_leases(user, op),
+            Op::User(_) if self.is_setting_up(user) => Ok(()),
             Op::User(change) => need(user, Role::Admin, change.prefix()),
             Op::History(_) | Op::Lease(LeaseOp::Import { .. }) => need(user, Role::Admin, b""),
             Op::Txn { .. } => {
@@ -202,7 +202,7 @@ impl<'a> Access<'a> {
                     }
                     Step::Nested(_) => Ok(()),
                 })?;
-                op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease))?;
+                self.need_leases(user, op)?;
                 // Even without keys it takes a place in the log.
                 need_any(user, if *txn == empty { Role::Write } else { Role::Read })
             }
@@ -225,48 +225,39 @@ impl<'a> Access<'a> {
         }
     }
 
+    /// Returns whether the user may still change users although it has roles, because it has given
+    /// them to itself, and nobody else is an admin yet.
+    fn is_setting_up(&self, user: &User) -> bool {
+        !self.is_restricted() && self.state.users.limited.is_voluntary(&user.name)
+    }
+
     /// Whether the entry with this index is not applied yet. A lease or lock that it creates has no
     /// owner so far.
     fn is_ahead(&self, index: Index) -> bool {
         self.state.last_applied().index < index
     }
 
-    /// Returns whether the user may use the lease or the claim (a place in a lock's queue, or a
-    /// prefix reserved for a cache) that the entry at `made` has created. `owner` is `None` if that
-    /// no longer exists, and empty if it was created before the cluster had users.
+    /// Returns whether the user may use the claim (a place in a lock's queue, or a prefix reserved
+    /// for a cache) that the entry at `made` has created. `owner` is `None` if that no longer
+    /// exists, and empty if its client needed no roles.
     fn owns(&self, user: &User, made: Index, owner: Option<&str>) -> bool {
         !self.is_ahead(made) && owner.is_none_or(|owner| owner.is_empty() || owner == user.name)
     }
 
-    /// Checks that the user owns a lease, and may write all its keys and locks. A client that can
-    /// use a lease can also revoke it, which deletes them.
-    fn need_lease(&self, user: &User, lease: LeaseId) -> Check {
+    fn need_lease(&self, user: &User, lease: LeaseId, usage: LeaseUse) -> Check {
         need_any(user, Role::Write)?;
-        let keyspace = &self.state.keyspace;
-        let is_own = self.owns(
-            user,
-            lease.position().unwrap_or_default(),
-            keyspace.leases.holder(lease).map(|holder| &*holder.user),
-        );
-        if is_admin(user) || is_own && keyspace.outside_of(lease, user).is_none() {
+        let is_applied = !self.is_ahead(lease.position().unwrap_or_default());
+        if is_admin(user) || is_applied && self.state.may_use_lease(user, lease, usage) {
             Ok(())
         } else {
             Err(Missing::Lease(lease))
         }
     }
 
-    /// Returns whether `lease` was imported (its id was chosen by a client, and it has no owner)
-    /// and has a key that `user` may write. As in etcd, the keys of several users can share such a
-    /// lease, and each of these users can renew it.
-    fn shares_imported_lease(&self, user: &User, lease: LeaseId) -> bool {
-        let leases = &self.state.keyspace.leases;
-        let has_key_under = |prefix: &[u8]| {
-            leases.keys_from(lease, prefix).next().is_some_and(|key| key.starts_with(prefix))
-        };
-        let mut writable = user.grants.iter().filter(|grant| Role::Write <= grant.role);
-        lease.position().is_none()
-            && leases.holder(lease).is_some_and(|holder| holder.user.is_empty())
-            && writable.any(|grant| has_key_under(&grant.prefix))
+    /// Checks the user's right to each existing lease that `op` names.
+    fn need_leases(&self, user: &User, op: &DecodedOp<'_>) -> Check {
+        let usage = LeaseUse::of(op.op());
+        op.leases().into_iter().try_for_each(|lease| self.need_lease(user, lease, usage))
     }
 
     fn need_claim(&self, user: &User, name: &[u8], token: Index) -> Check {
@@ -289,7 +280,7 @@ impl<'a> Access<'a> {
     /// The name that these credentials prove. There may be no such user.
     pub(super) fn name_in(&self, credentials: &Credentials) -> Option<String> {
         match &credentials.token {
-            None => credentials.certificate.clone(),
+            None => credentials.certificate.as_ref().map(|certificate| certificate.name.clone()),
             Some(token) if self.awaited_admin() == Some(*token) => Some(FIRST_ADMIN.to_owned()),
             Some(token) => self.state.users.with_token(token).map(|user| user.name.clone()),
         }
@@ -299,12 +290,24 @@ impl<'a> Access<'a> {
         self.state.users.with_credentials(&caller.credentials).unwrap_or(&NOBODY)
     }
 
-    /// The user that owns what this client creates. Empty while there are no users.
+    /// The user that owns what this client creates. Empty if the client needs no roles.
     pub(super) fn owner(&self, caller: &Caller) -> &'a str {
-        if self.is_restricted() { &self.user(caller).name } else { "" }
+        if self.restricts(&caller.credentials) { &self.user(caller).name } else { "" }
     }
 
-    /// Returns whether clients need roles, because the cluster has an admin or is about to get its
+    /// The user that the log names as the author of `op`. From level 7 on, a change of users has one
+    /// even if the client needs no roles, because it matters who has limited a user.
+    pub(super) fn author(&self, caller: &Caller, op: &Op<'_>) -> &'a str {
+        let is_named = matches!(op, Op::User(_)) && wire::LEVEL_0_5 <= self.state.level.level;
+        if is_named { &self.user(caller).name } else { self.owner(caller) }
+    }
+
+    /// Returns whether a client with these credentials needs roles.
+    pub(super) fn restricts(&self, credentials: &Credentials) -> bool {
+        self.is_restricted() || self.state.users.limit(credentials)
+    }
+
+    /// Returns whether all clients need roles, because the cluster has an admin or is about to get its
     /// first one.
     pub(super) fn is_restricted(&self) -> bool {
         self.state.users.are_enforced() || self.first_admin.is_some()
@@ -313,19 +316,35 @@ impl<'a> Access<'a> {
     // When the rules are applied.
 
     pub(super) fn allows(&self, caller: &Caller, query: &Query) -> bool {
-        !self.is_restricted() || self.authorize_read(self.user(caller), query).is_ok()
+        !self.restricts(&caller.credentials)
+            || self.authorize_read(self.user(caller), query).is_ok()
+    }
+
+    /// Returns from where on the caller may see the keys of `range`, which its roles let it read.
+    pub(super) fn visible_from(&self, caller: &Caller, range: KeyRange<'_>) -> VisibleFrom {
+        self.state.visible_from(self.user(caller), range)
     }
 
     /// Returns the refusal for an action, or `None` if the caller's roles allow it.
     pub(super) fn deny(&self, caller: &Caller, action: Action<'_>) -> Option<Reply> {
         let user = self.user(caller);
         let missing = self.authorize(user, action).err()?;
-        Some(match self.state.users.are_enforced() {
-            true => Reply::Refused { message: missing.explain(&user.name), denied: true },
-            false => Reply::Unavailable {
-                message: "the first admin is added as soon as all members are up".to_owned(),
-            },
-        })
+        if self.awaited_admin().is_some() {
+            let message = "the first admin is added as soon as all members are up".to_owned();
+            return Some(Reply::Unavailable { message });
+        }
+        let message = match &caller.credentials {
+            Credentials { token: None, certificate: Some(CertifiedName { name, .. }), .. }
+                if user.name.is_empty() && self.state.users.get(name).is_some() =>
+            {
+                format!(
+                    "this certificate may be that of a removed user, so {name} needs one with a \
+                     new key: delete client-{name}.*, and run kvnode certs client {name}"
+                )
+            }
+            _ => missing.explain(&user.name),
+        };
+        Some(Reply::Refused { message, denied: true })
     }
 
     /// Returns a refusal if a write or an admin's change is not allowed, or cannot be judged yet.
@@ -344,7 +363,7 @@ impl<'a> Access<'a> {
         if raft.is_leader() && self.is_being_withdrawn(&id.caller, action, withdrawals) {
             return Some(Reply::Busy { reason: BusyReason::Applying });
         }
-        if !self.is_restricted() && !self.may_get_admin() {
+        if !self.restricts(&id.caller.credentials) && !self.may_get_admin() {
             return None;
         }
         if !raft.is_leader() {
@@ -384,6 +403,12 @@ impl<'a> Access<'a> {
         for withdrawal in withdrawals.iter() {
             match withdrawal {
                 Withdrawal::OpenAccess if !self.is_restricted() => return true,
+                Withdrawal::OpenAccessOf { name }
+                    if !self.is_restricted()
+                        && (*name == user.name || has_token && user.name.is_empty()) =>
+                {
+                    return true;
+                }
                 Withdrawal::User { name } if *name == user.name => return true,
                 Withdrawal::Tokens { name } if *name == user.name && has_token => return true,
                 Withdrawal::Role { name, grant } if *name == user.name => {
@@ -426,8 +451,8 @@ impl<'a> Access<'a> {
         Some(Reply::Refused { message, denied: false })
     }
 
-    /// Returns whether this is a new leader whose unapplied entries may create the first admin, and
-    /// so turn access control on.
+    /// Returns whether this is a new leader whose unapplied entries may create the first admin or
+    /// grant a role, and so turn access control on.
     fn may_get_admin(&self) -> bool {
         let raft = self.raft;
         // The entry that adds the user is committed before that one, but may not be applied yet.

@@ -50,7 +50,7 @@ impl Node {
         Access::new(&self.state, &self.replica)
     }
 
-    /// Returns whether clients need roles, because the cluster has an admin or is about to get one.
+    /// Returns whether all clients need roles, because the cluster has an admin or is about to get one.
     pub fn is_restricted(&self) -> bool {
         self.access().is_restricted()
     }
@@ -72,8 +72,10 @@ impl Node {
             return Err(Refused { reason: RefusedReason::Loading, message });
         }
         let name = self.access().name_in(&credentials);
-        if name.is_none() && credentials.token.is_some() && self.takes_tokens() {
-            if !self.state.users.are_enforced() || self.is_behind() {
+        let users = &self.state.users;
+        let knows_tokens = users.are_enforced() || !users.limited.is_empty();
+        if name.is_none() && credentials.token.is_some() && (knows_tokens || self.takes_tokens()) {
+            if !knows_tokens || self.is_behind() {
                 let message = "this node does not know this token, and may not have heard of it \
                                yet"
                 .to_owned();
@@ -99,7 +101,7 @@ impl Node {
     /// Returns whether this node does not know an access token, but may only be too far behind to
     /// know it. After a linearizable read it would know.
     pub fn may_lack_token(&self, token: &wire::AccessToken) -> bool {
-        self.is_restricted()
+        (self.is_restricted() || !self.state.users.limited.is_empty())
             && !self.replica.has_applied_own_term(&self.state)
             && self.state.users.with_token(&token.hash()).is_none()
     }

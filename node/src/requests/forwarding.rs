@@ -139,6 +139,7 @@ impl Forwarding {
         leader: NodeId,
         from: RequestId,
         request: Request<'_>,
+        level: u16,
         now_us: u64,
     ) -> Option<Reply> {
         let account = from.account();
@@ -171,10 +172,13 @@ impl Forwarding {
         self.last_id += 1;
         let id = self.last_id;
         let mut frame = Vec::with_capacity(FRAME_OVERHEAD + len);
-        wire::encode_peer(
-            &PeerFrame::Forward { id, credentials: from.caller.credentials.clone(), request },
-            &mut frame,
-        );
+        let mut credentials = from.caller.credentials.clone();
+        if let Some(certificate) =
+            credentials.certificate.as_mut().filter(|_| level < wire::LEVEL_0_5)
+        {
+            certificate.since_ms = 0; // the leader may not know the encoding with a time
+        }
+        wire::encode_peer(&PeerFrame::Forward { id, credentials, request }, &mut frame);
         self.unsent.push(UnsentFrame { id, frame });
         self.pending.insert(id, Forwarded { request: from, leader, since_us, txn, _hold: hold });
         None

@@ -46,13 +46,14 @@ impl Node {
     }
 
     /// Answers a watch with a page of the changes after the log position that it names.
-    pub(super) fn events(&self, account: &Rc<Account>, read: &EventsRead) -> Reply {
+    pub(super) fn events(&self, request: &RequestId, read: &EventsRead) -> Reply {
         let now = Dated { position: self.state.last_applied().index, wall_ms: self.wall_ms() };
         if Some(now.position) < read.since {
             return FUTURE;
         }
-        self.page(account, |allowance| {
-            let page = self.state.keyspace.events(read, now, allowance)?;
+        let visible = self.access().visible_from(&request.caller, KeyRange::of_events(read));
+        self.page(request.account(), |allowance| {
+            let page = visible.events(&self.state.keyspace, read, now, allowance)?;
             // Without a leader, or if it waits for a snapshot or for disk space, this node hears of
             // no changes. Another may.
             Ok(if page.events.is_empty() && self.is_behind() {
@@ -66,7 +67,7 @@ impl Node {
     /// Answers a read of a range with one page, as of the requested position or time.
     pub(super) fn range(
         &self,
-        account: &Rc<Account>,
+        request: &RequestId,
         read: &RangeRead,
         age_ms: Option<u64>,
     ) -> Reply {
@@ -76,7 +77,7 @@ impl Node {
         let at_time = |wall_ms| self.position_at(KeyRange::of(read), wall_ms);
         // The clock of an earlier leader may have been a little ahead.
         let now_ms = self.wall_ms().min(self.replica.wall_ms().saturating_add(CLOCK_TOLERANCE_MS));
-        self.page(account, |allowance| {
+        self.page(request.account(), |allowance| {
             let position = match read.at {
                 At::Now => Some(applied),
                 At::Position(position) if applied.0 < position => return Ok(FUTURE),
@@ -93,6 +94,11 @@ impl Node {
             let Some(position) = position else {
                 return Ok(Reply::Rejected { reason: RejectedReason::UnreliableTime });
             };
+            if position < applied {
+                let range = KeyRange::of(read);
+                let visible = self.access().visible_from(&request.caller, range);
+                visible.check(keyspace, range, position)?;
+            }
             let mut page = keyspace.read_at(read, position, allowance)?;
             if is_level_7 {
                 keyspace.add_time_left(&mut page, self.replica.clock.now_ms());
@@ -129,7 +135,15 @@ impl Node {
     ) -> Reply {
         let may_see = |step: &Step<'_>| match step {
             Step::Read(read) => {
+                // A retry may name other keys than the write that ran, perhaps long ago.
+                let position = match read.at {
+                    At::Position(position) => Index(position).min(written.position),
+                    _ => written.position.prev(),
+                };
+                let range = KeyRange::of(read);
+                let visible = self.access().visible_from(&request.caller, range);
                 self.access().allows(&request.caller, &Query::range(read.clone(), false))
+                    && visible.check(&self.state.keyspace, range, position).is_ok()
             }
             _ => true,
         };

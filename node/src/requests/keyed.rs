@@ -112,7 +112,8 @@ impl Node {
     ) -> Option<Reply> {
         let now_us = self.replica.clock.now_us;
         let hello = || self.replica.announcements.heard.get(&leader);
-        if self.state.level.level < LEVEL_0_5
+        let level = self.state.level.level;
+        if level < LEVEL_0_5
             && let Request::Write { command } = request
             && let Ok(Command::KeyedWrite { key, write_id, op, .. }) = Command::decode(command)
             && hello().is_some_and(|hello| hello.level < LEVEL_0_5)
@@ -126,9 +127,9 @@ impl Node {
             let mut command = Vec::new();
             wire::encode_write(&write_id, &op, &mut command);
             let ordinary = Request::Write { command: &command };
-            return self.requests.forwarding.forward(leader, from, ordinary, now_us);
+            return self.requests.forwarding.forward(leader, from, ordinary, level, now_us);
         }
-        self.requests.forwarding.forward(leader, from, request, now_us)
+        self.requests.forwarding.forward(leader, from, request, level, now_us)
     }
 }
 

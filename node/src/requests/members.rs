@@ -145,7 +145,8 @@ impl MembershipHandler<'_> {
         }
         // The caller may have lost its role while the change waited. Its retry is then denied.
         let access = Access::new(self.state, self.replica);
-        if access.is_restricted() && access.deny(&request.caller, Action::Administer).is_some()
+        if access.restricts(&request.caller.credentials)
+            && access.deny(&request.caller, Action::Administer).is_some()
             || access.is_being_withdrawn(&request.caller, Action::Administer, self.withdrawals)
         {
             return Some(Reply::Busy { reason: BusyReason::Applying });

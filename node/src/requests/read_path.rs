@@ -5,8 +5,8 @@ use data::StoreError;
 use raft::{Index, ReadError};
 use wire::limits::{LEASES_PER_PAGE_MAX, USERS_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
-    At, BusyReason, ClaimState, EventsRead, KeyRecord, Keys, LeaseStatus, LockClaim, Query,
-    RangeRead, RejectedReason, Reply, Role,
+    At, BusyReason, ClaimState, Credentials, EventsRead, KeyRecord, Keys, LeaseStatus, LockClaim,
+    Query, RangeRead, RejectedReason, Reply, Role,
 };
 
 use super::reads::{WaitingRead, Wanted};
@@ -187,30 +187,33 @@ impl Node {
             Query::Range { view: true, read, .. } if read.can_use_view() => {
                 self.open_scan(request, read, age_ms)
             }
-            Query::Range { read, .. } => self.range(request.account(), read, age_ms),
+            Query::Range { read, .. } => self.range(request, read, age_ms),
             Query::ScanNext { scan } => {
                 self.requests.scans.next(&mut self.state.keyspace, request.client, *scan, clock)
             }
-            Query::Events(read) => self.events(request.account(), read),
+            Query::Events(read) => self.events(request, read),
             Query::Leases { after } => self.leases(&request.caller, *after),
             Query::LeaseKeys { lease, from } => self.lease_keys(*lease, from.as_deref()),
             Query::WaitLock { name, token, .. } => self.claim(&ClaimId::new(name, *token)),
             Query::Locks { from, after } => self.claims(request, ClaimId::new(from, *after)),
             Query::Users => Reply::Users { position, users: self.state.users.list() },
-            Query::WhoAmI => Reply::Caller {
-                user: self.state.users.with_credentials(&request.caller.credentials).cloned(),
-                enforced: self.is_restricted(),
-            },
-            Query::WhoIs { token } => Reply::Caller {
-                user: self.state.users.with_token(token).cloned(),
-                enforced: self.is_restricted(),
-            },
+            Query::WhoAmI => self.identity(&request.caller.credentials),
+            Query::WhoIs { token } => {
+                self.identity(&Credentials { token: Some(*token), ..Credentials::default() })
+            }
             Query::Backup { part } => {
                 self.requests.backups.part(&mut self.state, request.client, *part, clock)
             }
             Query::Base => self.requests.backups.base(&mut self.state, request.client, clock),
             Query::Log { after } => self.log_page(*after)?,
         })
+    }
+
+    fn identity(&self, credentials: &Credentials) -> Reply {
+        Reply::Caller {
+            user: self.state.users.with_credentials(credentials).cloned(),
+            enforced: self.access().restricts(credentials),
+        }
     }
 
     fn claim(&self, claim: &ClaimId) -> Reply {
@@ -230,7 +233,8 @@ impl Node {
         let all = &self.state.keyspace.leases;
         let user = self.access().user(caller);
         let time_ms = self.replica.clock.now_ms();
-        let (leases, last) = match self.is_restricted() && !user.may(Role::Read, b"") {
+        let is_restricted = self.access().restricts(&caller.credentials);
+        let (leases, last) = match is_restricted && !user.may(Role::Read, b"") {
             true => all.list_of(&user.name, after, LEASES_PER_PAGE_MAX, time_ms),
             false => all.list(after, LEASES_PER_PAGE_MAX, time_ms),
         };
@@ -261,8 +265,8 @@ impl Node {
         let time_ms = self.replica.clock.now_ms();
         let granted =
             self.access().user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
-        let mut prefixes: Vec<&[u8]> =
-            if self.is_restricted() { granted.collect() } else { vec![b""] };
+        let is_restricted = self.access().restricts(&request.caller.credentials);
+        let mut prefixes: Vec<&[u8]> = if is_restricted { granted.collect() } else { vec![b""] };
         self.requests
             .shares
             .charge(request.account(), (REQUEST_WORK + after.name.len()) * prefixes.len());

@@ -74,7 +74,7 @@ fn the_first_admin_role_is_granted_only_if_some_client_can_log_in_as_that_user()
         if let Some(token) = token {
             node.state.users.apply("", &UserOp::SetToken { name: "ann", token });
         }
-        let certificate = certificate.map(str::to_owned);
+        let certificate = certificate.map(Into::into);
         node.identify(CLIENT, Credentials { certificate, ..Credentials::default() }).unwrap();
         match write(&mut node, &grant) {
             None => true,

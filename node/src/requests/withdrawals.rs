@@ -20,6 +20,8 @@ pub(super) enum Withdrawal {
     Role { name: String, grant: Grant },
     /// The access that every client has until some user becomes an admin of all keys.
     OpenAccess,
+    /// The access that the user `name` has without an admin, until it is granted a role.
+    OpenAccessOf { name: String },
 }
 
 impl Withdrawal {
@@ -35,7 +37,8 @@ impl Withdrawal {
                 Some(Withdrawal::Role { name, grant: Grant { role, prefix: prefix.to_vec() } })
             }
             UserOp::Grant { role: Role::Admin, prefix: b"", .. } => Some(Withdrawal::OpenAccess),
-            UserOp::Add { .. } | UserOp::AddToken { .. } | UserOp::Grant { .. } => None,
+            UserOp::Grant { .. } => Some(Withdrawal::OpenAccessOf { name }),
+            UserOp::Add { .. } | UserOp::AddToken { .. } => None,
         }
     }
 }

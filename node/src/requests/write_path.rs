@@ -369,8 +369,10 @@ impl Node {
         } else {
             ""
         };
-        let author =
-            Author { user: self.access().owner(caller), host: host.trim_matches(['[', ']']) };
+        let author = Author {
+            user: self.access().author(caller, op.op()),
+            host: host.trim_matches(['[', ']']),
+        };
         let op = *op.op();
         let command = match keyed {
             Some(Keyed { key, .. }) if wire::LEVEL_0_5 <= self.state.level.level => {

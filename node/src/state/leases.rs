@@ -52,6 +52,8 @@ struct Lease {
     /// Whether the lease was granted implicitly, by the TTL of a write or lock request. It is then
     /// removed with its last key or lock.
     is_own: bool,
+    /// Whether a user has used the lease while it had no owner and no keys.
+    stays_open: bool,
     /// The number of keys and lock claims that belong to the lease.
     key_count: u64,
     holder: Rc<Holder>,
@@ -113,7 +115,15 @@ impl Leases {
         let is_own = kind == LeaseKind::Implicit;
         self.insert(
             id,
-            Lease { ttl_ms, end_ms, renewed: index, is_own, key_count: 0, holder: Rc::default() },
+            Lease {
+                ttl_ms,
+                end_ms,
+                renewed: index,
+                is_own,
+                stays_open: false,
+                key_count: 0,
+                holder: Rc::default(),
+            },
         );
     }
 
@@ -127,6 +137,24 @@ impl Leases {
 
     pub(crate) fn holder(&self, id: LeaseId) -> Option<&Holder> {
         Some(&self.table.get(&id)?.holder)
+    }
+
+    /// Returns whether the lease is [open](super::lease_access), so that every writer may renew it.
+    pub(crate) fn is_open(&self, id: LeaseId) -> bool {
+        self.table.get(&id).is_some_and(|lease| {
+            lease.stays_open || lease.holder.user.is_empty() && lease.key_count == 0
+        })
+    }
+
+    /// Makes a lease stay open, and gives it to `owner` unless it has one.
+    pub(crate) fn keep_open(&mut self, id: LeaseId, owner: Option<&str>) {
+        let Some(mut lease) = self.table.get(&id).cloned() else { return };
+        if let Some(owner) = owner.filter(|_| lease.holder.user.is_empty()) {
+            lease.holder =
+                Rc::new(Holder { user: owner.to_owned(), ..Holder::clone(&lease.holder) });
+        }
+        self.remove(id);
+        self.insert(id, Lease { stays_open: true, ..lease });
     }
 
     /// Renews a lease. Returns false if it does not exist, or has expired.
@@ -355,7 +383,7 @@ impl Leases {
 
     /// Adds a lease from a snapshot, before its keys. Returns false if it exists already.
     pub(crate) fn restore(&mut self, saved: &SavedLease) -> bool {
-        let SavedLease { id, ttl_ms, end_ms, renewed, is_own, ref holder } = *saved;
+        let SavedLease { id, ttl_ms, end_ms, renewed, is_own, stays_open, ref holder } = *saved;
         let is_new = !self.table.contains_key(&id);
         if is_new {
             self.insert(
@@ -365,6 +393,7 @@ impl Leases {
                     end_ms,
                     renewed,
                     is_own,
+                    stays_open,
                     key_count: 0,
                     holder: Rc::new(holder.clone()),
                 },
@@ -380,9 +409,11 @@ impl Leases {
     /// Returns the encoded records of the leases as they are now. Later changes do not affect them.
     pub(crate) fn records(&self) -> impl Iterator<Item = Vec<u8>> + use<> {
         self.table.clone().into_iter().map(|(id, lease)| {
-            let Lease { ttl_ms, end_ms, renewed, is_own, .. } = lease;
+            let Lease { ttl_ms, end_ms, renewed, is_own, stays_open, .. } = lease;
             let holder = Holder::clone(&lease.holder);
-            encoded(|out| SavedLease { id, ttl_ms, end_ms, renewed, is_own, holder }.encode(out))
+            encoded(|out| {
+                SavedLease { id, ttl_ms, end_ms, renewed, is_own, stays_open, holder }.encode(out)
+            })
         })
     }
 
@@ -409,6 +440,7 @@ fn next_id(after: u64) -> Option<LeaseId> {
 fn lease_digest(id: LeaseId, lease: &Lease) -> u64 {
     [lease.ttl_ms, lease.end_ms, lease.renewed.0, lease.is_own.into()]
         .into_iter()
+        .chain(lease.stays_open.then_some(1))
         .fold(mix_name(mix(id.0.get()), &lease.holder.user), |digest, part| mix(digest ^ part))
 }
 
@@ -601,6 +633,7 @@ mod tests {
     fn every_replicated_field_of_a_lease_changes_its_digest() {
         let id = LeaseId::granted_at(Index(5));
         let lease = Lease {
+            stays_open: false,
             ttl_ms: 100,
             end_ms: 200,
             renewed: Index(5),

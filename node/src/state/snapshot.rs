@@ -75,6 +75,7 @@ impl StateEncoder {
             for user in users.list().iter() {
                 user.encode(out);
             }
+            users.limited.encode(out);
             for horizon in sessions.horizons() {
                 horizon.encode(out);
             }
@@ -223,6 +224,14 @@ impl Loading {
             {
                 if self.users.restore(user) { Ok(()) } else { Err(SnapshotContentError::Order) }
             }
+            (Record::LimitedName(name), Some(_)) => {
+                self.users.limited.restore(name);
+                Ok(())
+            }
+            (Record::RoleStart(start), Some(_)) => {
+                self.users.limited.restore_start(start);
+                Ok(())
+            }
             (Record::Horizon(horizon), Some(_)) if self.sessions.count() == 0 => {
                 self.sessions.restore_horizon(horizon);
                 Ok(())
@@ -330,6 +339,7 @@ mod tests {
     use wire::snapshot::SavedSession;
 
     use super::*;
+    use crate::state::map::key::KeyRange;
 
     impl State {
         fn with_members() -> State {
@@ -503,6 +513,25 @@ mod tests {
             );
             assert_eq!((again.claims().len(), again.claims()), (20, state.claims()));
         }
+    }
+
+    #[test]
+    fn a_snapshot_keeps_the_starts_of_roles_the_removed_users_and_the_open_leases() {
+        use wire::UserOp::{Grant, Remove};
+        let mut state = state();
+        state.set_level(ClusterLevel { level: wire::LEVEL_0_5, ..ClusterLevel::default() }, 0);
+        let start = state.keyspace.history.revision();
+        state.run(&Op::User(Grant { name: "bob", role: wire::Role::Read, prefix: b"" }));
+        state.run(&Op::User(Remove { name: "ann" }));
+        let lease = state.leases()[0].lease;
+        state.keyspace.leases.keep_open(lease, Some("bob"));
+        let loaded = load(&state.take(1 << 20, |_| {}), 100).unwrap();
+        let bob = loaded.users.get("bob").unwrap();
+        let start_of = |read| loaded.users.role_start(bob, KeyRange::of(&read));
+        assert_eq!(start_of(wire::RangeRead::prefix("k")), Index(0), "it is from level 6");
+        assert_eq!(start_of(wire::RangeRead::prefix("a")), start);
+        assert!(loaded.users.limited.is_outdated(&"ann".into()));
+        assert!(loaded.keyspace.leases.is_open(lease));
     }
 
     #[test]

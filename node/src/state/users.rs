@@ -1,13 +1,20 @@
 //! Users and their roles, a part of the replicated state. What a role allows is decided in
 //! `requests/access.rs`.
 
+mod limited; // the names whose clients need roles without an admin
+mod starts; // since when a user has had its roles
+
 use std::collections::BTreeMap;
 
 use crc32c::crc32c;
+use limited::LimitedNames;
+use raft::Index;
 use wire::limits::{TOKENS_MAX, USERS_LEN_MAX};
+use wire::snapshot::Dated;
 use wire::{Credentials, Grant, Role, TokenHash, User, UserError, UserOp, WriteOutcome};
 
 use crate::state::hash::mix;
+use crate::state::map::key::KeyRange;
 
 /// The user that `kvnode init --admin-token-file` makes.
 pub(crate) const FIRST_ADMIN: &str = "admin";
@@ -25,6 +32,7 @@ const GRANT_BYTES: usize = 64;
 pub struct Users {
     table: BTreeMap<String, User>,
     by_token: BTreeMap<TokenHash, String>,
+    pub(crate) limited: LimitedNames,
     /// The encoded length of all users.
     len: usize,
     /// The number of users who are admins of all keys.
@@ -34,9 +42,33 @@ pub struct Users {
 }
 
 impl Users {
-    /// Whether roles are enforced: only once there is an admin of all keys, who can grant them.
+    /// Whether every client needs roles: once there is an admin of all keys, who can grant them.
     pub(crate) fn are_enforced(&self) -> bool {
         self.admin_count > 0
+    }
+
+    /// Returns whether a client needs roles even without an admin. That is so if it has the name of
+    /// a user who was granted a role or removed, or a token that may have been revoked.
+    pub(crate) fn limit(&self, credentials: &Credentials) -> bool {
+        if self.limited.is_empty() {
+            return false;
+        }
+        match (&credentials.token, &credentials.certificate) {
+            (Some(token), _) => self.by_token.get(token).is_none_or(|it| self.limited.contains(it)),
+            (None, Some(certificate)) => {
+                self.limited.contains(&certificate.name)
+                    || self.get(&certificate.name).is_none()
+                        && self.limited.may_be_forgotten(certificate)
+            }
+            (None, None) => false,
+        }
+    }
+
+    /// Returns the start of the user's role for `range`: the first log position at which it may see
+    /// those keys.
+    pub(crate) fn role_start(&self, user: &User, range: KeyRange<'_>) -> Index {
+        let starts = self.limited.starts(&user.name).filter(|_| !is_admin(user));
+        starts.and_then(|starts| starts.of(range)).unwrap_or_default()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,7 +86,10 @@ impl Users {
     pub(crate) fn with_credentials(&self, credentials: &Credentials) -> Option<&User> {
         match &credentials.token {
             Some(token) => self.with_token(token),
-            None => self.get(credentials.certificate.as_ref()?),
+            None => {
+                let certificate = credentials.certificate.as_ref()?;
+                self.get(&certificate.name).filter(|_| !self.limited.is_outdated(certificate))
+            }
         }
     }
 
@@ -82,6 +117,44 @@ impl Users {
         self.table.values().cloned().collect()
     }
 
+    /// Changes a user as `apply` does, and keeps track of the limits that level 7 has added. `now`
+    /// has the position of the last change of any key, and the present wall time.
+    pub(crate) fn apply_at(&mut self, author: &str, op: &UserOp<'_>, now: Dated) -> WriteOutcome {
+        let name = op.name();
+        let is_voluntary = author == name
+            && !self.are_enforced()
+            && (!self.limited.contains(name) || self.limited.is_voluntary(name));
+        let outcome = self.apply(author, op);
+        if outcome != WriteOutcome::Done {
+            return outcome;
+        }
+        match *op {
+            UserOp::Add { .. } => self.limited.added(name),
+            UserOp::Grant { prefix, .. } => {
+                self.limited.granted(name, prefix, now.position, is_voluntary);
+            }
+            UserOp::Revoke { .. } => self.limited.revoked(&self.table[name], is_voluntary),
+            UserOp::Remove { .. } if is_voluntary => self.limited.forget(name),
+            UserOp::Remove { .. } => self.limited.removed(name, now.wall_ms, &self.table),
+            UserOp::SetToken { .. } | UserOp::AddToken { .. } | UserOp::RevokeTokens { .. } => {}
+        }
+        self.update();
+        outcome
+    }
+
+    /// Limits the users who have roles when the cluster reaches level 7. Those roles keep the whole
+    /// history.
+    pub(crate) fn limit_present_users(&mut self) {
+        for user in self.table.values() {
+            for grant in &user.grants {
+                let is_voluntary = false;
+                self.limited.granted(&user.name, &grant.prefix, Index(0), is_voluntary);
+            }
+        }
+        self.update();
+    }
+
+    /// Changes a user, its roles or its tokens.
     pub(crate) fn apply(&mut self, author: &str, op: &UserOp<'_>) -> WriteOutcome {
         match self.change(author, op) {
             Ok(()) => WriteOutcome::Done,
@@ -178,6 +251,8 @@ impl Users {
         for user in self.table.values() {
             user.encode(&mut encoded);
         }
+        self.len = encoded.len();
+        self.limited.encode(&mut encoded);
         self.admin_count = self.table.values().filter(|user| is_admin(user)).count();
         self.digest = if encoded.is_empty() { 0 } else { mix(crc32c(&encoded).into()) };
         self.by_token = self
@@ -185,7 +260,6 @@ impl Users {
             .values()
             .flat_map(|user| user.tokens.iter().map(|token| (*token, user.name.clone())))
             .collect();
-        self.len = encoded.len();
         self.len
     }
 
@@ -201,6 +275,8 @@ pub(crate) fn is_admin(user: &User) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use wire::snapshot::SavedLimitedName;
+
     use super::*;
 
     const ADD: UserOp<'_> = UserOp::Add { name: "ann" };
@@ -271,6 +347,49 @@ mod tests {
         }
         assert_eq!(users.change("ann", &grant(Role::Write, b"a")), Err(UserError::TooMany));
         assert_eq!(users.change("", &grant(Role::Write, b"a")), Ok(()));
+    }
+
+    #[test]
+    fn roles_from_before_level_7_are_enforced_and_keep_the_whole_history() {
+        let mut users = Users::default();
+        for op in [ADD, grant(Role::Read, b"a")] {
+            users.apply("", &op);
+        }
+        let ann = Credentials { certificate: Some("ann".into()), ..Credentials::default() };
+        assert!(!users.limit(&ann));
+        users.limit_present_users();
+        assert!(users.limit(&ann));
+        for prefix in [b"a", b"b"] {
+            users.apply_at(
+                "",
+                &grant(Role::Write, prefix),
+                Dated { position: Index(9), wall_ms: 0 },
+            );
+        }
+        let start = |from: &[u8], to: &[u8]| {
+            users.role_start(users.get("ann").unwrap(), KeyRange { from, to: Some(to) })
+        };
+        assert_eq!((start(b"a", b"b"), start(b"b", b"c")), (Index(0), Index(9)));
+    }
+
+    #[test]
+    fn the_certificate_of_a_removed_user_stays_out_after_its_name_is_forgotten() {
+        let mut users = Users::default();
+        users.limited.removed("ann", 5, &BTreeMap::new());
+        for number in 0..limited::REMOVED_NAMES_MAX {
+            let name = &number.to_string();
+            let removed_ms = Some(10);
+            users.limited.restore(SavedLimitedName { name, removed_ms, is_voluntary: false });
+        }
+        users.limited.removed("0", 10, &BTreeMap::new());
+        assert!(!users.limited.contains("ann"));
+        let [old, new] = [5, 6].map(|since_ms| Credentials {
+            certificate: Some(wire::CertifiedName { name: "ann".into(), since_ms }),
+            ..Credentials::default()
+        });
+        assert!(users.limit(&old) && !users.limit(&new));
+        users.apply_at("", &ADD, Dated::default());
+        assert!(users.with_credentials(&old).is_none() && users.with_credentials(&new).is_some());
     }
 
     #[test]

@@ -11,11 +11,11 @@ use super::*;
 
 const LONG_VALUE_LEN: usize = 1 << 20;
 
-const OTHER: ClientId = ClientId(3);
-const MINUTE: NewLease = NewLease::Ttl { ttl_ms: 60_000 };
+pub(crate) const OTHER: ClientId = ClientId(3);
+pub(crate) const MINUTE: NewLease = NewLease::Ttl { ttl_ms: 60_000 };
 
 impl World {
-    fn of_two_users() -> World {
+    pub(crate) fn of_two_users() -> World {
         let mut world = World::new();
         world.done(ADMIN, Op::User(UserOp::Add { name: "other" }));
         for (name, prefix) in [("user", b"a"), ("other", b"a"), ("other", b"b")] {
@@ -25,12 +25,12 @@ impl World {
         world
     }
 
-    fn connect(&mut self, client: ClientId, name: &str) {
+    pub(crate) fn connect(&mut self, client: ClientId, name: &str) {
         self.node
             .identify(
                 client,
                 Credentials {
-                    certificate: Some(name.to_owned()),
+                    certificate: Some(name.into()),
                     token: None,
                     from: "10.0.0.7:9".to_owned(),
                 },
@@ -38,35 +38,35 @@ impl World {
             .unwrap();
     }
 
-    fn answer(&mut self, client: ClientId, op: Op<'_>) -> Reply {
+    pub(crate) fn answer(&mut self, client: ClientId, op: Op<'_>) -> Reply {
         only(self.write(client, &op))
     }
 
     #[track_caller]
-    fn done(&mut self, client: ClientId, op: Op<'_>) -> Written {
+    pub(crate) fn done(&mut self, client: ClientId, op: Op<'_>) -> Written {
         match self.answer(client, op) {
             Reply::Written(written) => written,
             other => panic!("{other:?}"),
         }
     }
 
-    fn position(&self) -> Index {
+    pub(crate) fn position(&self) -> Index {
         self.node.state().last_applied().index
     }
 }
 
 #[track_caller]
-fn only(mut replies: Vec<(ClientId, u64, Reply)>) -> Reply {
+pub(crate) fn only(mut replies: Vec<(ClientId, u64, Reply)>) -> Reply {
     assert_eq!(replies.len(), 1, "{replies:?}");
     let (_, _, reply) = replies.remove(0);
     reply
 }
 
-fn is_denied(reply: &Reply) -> bool {
+pub(crate) fn is_denied(reply: &Reply) -> bool {
     matches!(reply, Reply::Refused { denied: true, .. })
 }
 
-fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Request<'a> {
+pub(crate) fn watch<'a>(from: &'a [u8], to: &'a [u8], since: Index, wait_ms: u32) -> Request<'a> {
     let keys = RangeRead { from: from.into(), to: Some(to.into()), ..RangeRead::default() };
     Request::Read(Query::Events(EventsRead::watch(keys, since, wait_ms)))
 }

@@ -4,6 +4,9 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod isolation; // what one user can do to another
+mod leases; // leases without an owner
+mod past; // how much of the history a role shows
+mod without_admin; // roles and removed users, also before there is an admin
 
 use std::num::NonZeroU64;
 
@@ -64,14 +67,14 @@ struct World {
 }
 
 impl World {
-    fn new() -> World {
+    /// Starts a node without users, which creates an admin if `first_admin` is a token.
+    fn empty(first_admin: Option<wire::TokenHash>) -> World {
         let disk = FakeDisk::new();
         let config = common::init(&disk);
         let stored = Stored::open(disk, &config.identity, Options::default(), config.level_max)
             .expect("an intact disk");
-        let token = AccessToken("of the admin".to_owned()).hash();
         let config = NodeConfig {
-            first_admin: Some(token),
+            first_admin,
             max_data_bytes: Some(64 << 20),
             memory_bytes: None,
             disk_bytes: None,
@@ -85,7 +88,7 @@ impl World {
             ..config
         };
         let node = Node::new(config, stored, 0).expect("a recovered log can be read");
-        let mut world = World {
+        World {
             node,
             now_us: 0,
             last_request: 0,
@@ -93,7 +96,12 @@ impl World {
             grants: Vec::new(),
             asked: Vec::new(),
             scan: None,
-        };
+        }
+    }
+
+    fn new() -> World {
+        let token = AccessToken("of the admin".to_owned()).hash();
+        let mut world = World::empty(Some(token));
         world
             .node
             .identify(ADMIN, Credentials { token: Some(token), ..Credentials::default() })
@@ -102,7 +110,7 @@ impl World {
             .node
             .identify(
                 USER,
-                Credentials { certificate: Some("user".to_owned()), ..Credentials::default() },
+                Credentials { certificate: Some("user".into()), ..Credentials::default() },
             )
             .expect("nobody is refused yet");
         let invented = Credentials {

@@ -9,6 +9,9 @@ use crate::refusal::Refusal;
 /// The organizational unit (OU) in the subject that marks the certificate of a node.
 pub const NODE_UNIT: &str = "kvraft node";
 
+/// The beginning of the serial numbers that [`Certificate::new_serial`] makes.
+const SERIAL_MARK: [u8; 4] = *b"kvrf";
+
 /// A parsed certificate.
 pub struct Certificate<'a>(pub(crate) X509Certificate<'a>);
 
@@ -82,6 +85,22 @@ impl<'a> Certificate<'a> {
     /// Returns the serial number, in hexadecimal digits.
     pub fn serial(&self) -> String {
         format!("{:X}", self.0.serial)
+    }
+
+    /// Makes the serial number for a certificate whose key was first certified at `key_since_ms`.
+    /// The validity period cannot tell that, because it is backdated, and begins anew with each
+    /// renewal.
+    pub fn new_serial(key_since_ms: u64, random: u64) -> Vec<u8> {
+        [&SERIAL_MARK[..], &key_since_ms.to_be_bytes(), &random.to_be_bytes()].concat()
+    }
+
+    /// Returns when the certificate's key was first certified, in milliseconds since 1970. For a
+    /// certificate of another tool, it is the beginning of the validity period.
+    pub fn key_since_ms(&self) -> u64 {
+        match self.0.raw_serial().strip_prefix(&SERIAL_MARK).map(<[u8]>::as_chunks) {
+            Some((&[time, _random], [])) => u64::from_be_bytes(time),
+            _ => 1000 * u64::try_from(self.0.validity().not_before.timestamp()).unwrap_or(0),
+        }
     }
 
     /// Returns when the certificate expires, in seconds since 1970.

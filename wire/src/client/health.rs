@@ -284,7 +284,7 @@ const DOUBTFUL_SETTINGS: Rule = Rule {
 };
 const NO_ADMIN: Rule = Rule {
     severity: Severity::Warning,
-    summary: "the cluster has users but no admin, so every client may do everything",
+    summary: "the cluster has users but no admin, so clients without a role may do everything",
     next: &["choose a user whose token or certificate you have: kvcli user grant USER admin --all"],
 };
 const CERTIFICATE_EXPIRES: Rule =

@@ -151,7 +151,7 @@ encoded! {
         /// Warnings about settings of the node that are unsafe or are ignored. Empty: there are
         /// none.
         pub warnings: String as Explanation,
-        /// Whether there are users, but no admin of all keys, so that no role is enforced.
+        /// Whether there are users, but no admin of all keys, so that strangers need no role.
         pub lacks_admin: bool,
         /// The node's clock, memory and disk reads. Every field that is added after this one is
         /// also encoded as `Later`, because the previous release does not send it.

@@ -85,7 +85,8 @@ encoded! {
         /// For an append: how many bytes of the value in `record` were there before.
         pub kept_len: u32,
         /// The key's record before the change. `None`: it did not exist, or it was left out because
-        /// the request set `brief`.
+        /// the request set `brief`. If the change is older than the user's role, only a delete has
+        /// it, with nothing but the key and the version.
         pub previous: Option<KeyRecord>,
         /// The key's record after the change. `None`: it is gone.
         pub record: Option<KeyRecord>,

@@ -79,6 +79,69 @@ impl Field<'_, Vec<TokenHash>> for Tokens {
     }
 }
 
+/// The user that a client's certificate names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CertifiedName {
+    /// The user's name.
+    pub name: String,
+    /// When the certificate's key was first certified, in milliseconds since 1970, or 0 if that is
+    /// unknown. It tells a user's certificates from those of a removed user of the same name.
+    pub since_ms: u64,
+}
+
+/// Makes a name whose certificate has an unknown age.
+impl From<&str> for CertifiedName {
+    fn from(name: &str) -> CertifiedName {
+        CertifiedName { name: name.to_owned(), since_ms: 0 }
+    }
+}
+
+/// The encoding of an optional `CertifiedName`. Without a time it is that of an optional name.
+struct Certified;
+
+impl Certified {
+    const NONE: u8 = 0;
+    const UNDATED: u8 = 1;
+    const DATED: u8 = 2;
+}
+
+impl Field<'_, Option<CertifiedName>> for Certified {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "0, or 1 and a name, or 2, a name and 8";
+
+    fn read(
+        reader: &mut Reader<'_>,
+        what: &'static str,
+    ) -> Result<Option<CertifiedName>, DecodeError> {
+        let offset = reader.offset();
+        match reader.u8(what)? {
+            Certified::NONE => Ok(None),
+            Certified::UNDATED => {
+                Ok(Some(CertifiedName { name: Name::read(reader, what)?, since_ms: 0 }))
+            }
+            Certified::DATED => {
+                let name = Name::read(reader, what)?;
+                match u64::read(reader, what)? {
+                    0 => Err(DecodeError::OutOfRange { what, offset, found: 0 }),
+                    since_ms => Ok(Some(CertifiedName { name, since_ms })),
+                }
+            }
+            found => Err(DecodeError::Unknown { what, offset, found: found.into() }),
+        }
+    }
+
+    fn write(value: &Option<CertifiedName>, out: &mut Vec<u8>) {
+        let Some(CertifiedName { name, since_ms }) = value else {
+            return out.push(Certified::NONE);
+        };
+        out.push(if *since_ms == 0 { Certified::UNDATED } else { Certified::DATED });
+        Name::write(name, out);
+        if *since_ms != 0 {
+            u64::write(since_ms, out);
+        }
+    }
+}
+
 encoded! {
     /// An operation that changes a user, its roles or its tokens.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -186,7 +249,7 @@ encoded! {
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct Credentials {
         /// The user that the client's certificate names.
-        pub certificate: Option<String> as Option<Name>,
+        pub certificate: Option<CertifiedName> as Certified,
         /// The hash of the client's token.
         pub token: Option<TokenHash>,
         /// Where the client has connected from, `IP:PORT`.
@@ -196,7 +259,7 @@ encoded! {
     /// The client that has sent a write, as the log records it.
     #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub struct Author<'a> {
-        /// The client's user. Empty: there are no users.
+        /// The client's user. Empty: the client needs no roles.
         pub user: &'a str as Name,
         /// The client's IP address, if the write may create a lease, ask for a lock, or reserve
         /// keys for a cache.

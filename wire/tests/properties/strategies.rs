@@ -949,7 +949,12 @@ pub(crate) fn peer_frame() -> impl Strategy<Value = PeerFrame<'static>> {
         (any::<u64>(), option::of(text(NAME_LEN_MAX)), text(NAME_LEN_MAX)).prop_map(
             |(id, certificate, from)| PeerFrame::Forward {
                 id,
-                credentials: wire::Credentials { certificate, token: None, from },
+                credentials: wire::Credentials {
+                    certificate: certificate
+                        .map(|name| wire::CertifiedName { name, since_ms: id % 2 * id }),
+                    token: None,
+                    from,
+                },
                 request: Request::Write { command: b"any" }
             }
         ),

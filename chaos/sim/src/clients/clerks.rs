@@ -201,6 +201,9 @@ const RESUMES_MAX: u32 = 2;
 /// timeout.
 const WATCHER_TIMEOUT_US_MAX: u64 = 10_000_000;
 
+/// The interval at which the workload looks whether its user has got its role.
+const ROLE_AWAITED_US: u64 = 10_000;
+
 /// Creates the clerks of the workload.
 pub(crate) fn start_workload(world: &mut World) {
     for index in 0..world.plan.workload.clerk_count {
@@ -606,6 +609,10 @@ pub(crate) fn handle_due(world: &mut World, due: Due) {
 fn submit_random(world: &mut World) {
     if world.now_us >= world.plan.faulty_us {
         return;
+    }
+    if world.hostile.as_ref().is_some_and(|hostile| !hostile.have_others_their_role()) {
+        // The role would hide the earlier changes, which the ledger expects them to see.
+        return world.after(ROLE_AWAITED_US, Event::Clerks(Due::Submit));
     }
     let workload = world.plan.workload.clone();
     world.clerks.generator.position = world.clerks.ledger.last_index();

@@ -66,6 +66,13 @@ pub(crate) struct Hostile {
     sent: BTreeMap<u64, Attempt>,
 }
 
+impl Hostile {
+    /// Returns whether the user of the ordinary clients has its role, which the second step grants.
+    pub(crate) fn have_others_their_role(&self) -> bool {
+        self.done.len() >= 2
+    }
+}
+
 /// Whether the hostile user's roles permit a request.
 #[derive(Clone, Copy, PartialEq)]
 enum Access {
@@ -90,7 +97,7 @@ struct Attempt {
 }
 
 pub(crate) fn credentials(user: &str) -> Credentials {
-    Credentials { certificate: Some(user.to_owned()), ..Credentials::default() }
+    Credentials { certificate: Some(user.into()), ..Credentials::default() }
 }
 
 pub(crate) fn start_hostile(world: &mut World) {

@@ -4,6 +4,7 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use tls::Certificate;
 
@@ -29,6 +30,24 @@ pub(super) fn keep(dir: &Path, file: &str, new: &rcgen::Certificate) -> Result<(
         save(&chain[0], &pem)?;
     }
     save(new.der(), &new.pem())
+}
+
+/// Returns when `public_key` was first certified in `dir` under the name `file`, in milliseconds
+/// since 1970. That is now for a new key. So a renewal does not make the certificate of a removed
+/// user pass for that of its successor.
+pub(super) fn key_since_ms(dir: &Path, file: &str, public_key: &[u8]) -> u64 {
+    let mut paths = files_in(&dir.join(DIRECTORY).join(file), &["crt"]).unwrap_or_default();
+    paths.push(dir.join(format!("{file}.crt")));
+    let earlier: Vec<_> =
+        paths.iter().flat_map(|path| tls::certificates(path).unwrap_or_default()).collect();
+    let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis());
+    earlier
+        .iter()
+        .filter_map(|der| Certificate::parse(der))
+        .filter(|certificate| certificate.public_key() == public_key)
+        .map(|certificate| certificate.key_since_ms())
+        .min()
+        .unwrap_or(now_ms.unwrap_or(u64::MAX))
 }
 
 /// Returns the paths of all certificates that are saved under `issued/` in `dir`.

@@ -7,7 +7,7 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use tls::Socket;
 use wire::limits::NAME_LEN_MAX;
-use wire::{AccessToken, Credentials, Query, Refused, RefusedReason, Request};
+use wire::{AccessToken, CertifiedName, Credentials, Query, Refused, RefusedReason, Request};
 
 use super::error_limits::ErrorLimits;
 use crate::server::Server;
@@ -87,7 +87,10 @@ impl ErrorLimits {
         };
         let from = SocketAddr::new(source, remote.port()).to_string();
         let identified = identify(Credentials {
-            certificate: user.map(str::to_owned),
+            certificate: user.zip(certificate.as_ref()).map(|(name, certificate)| CertifiedName {
+                name: name.to_owned(),
+                since_ms: certificate.key_since_ms(),
+            }),
             token: token.map(AccessToken::hash),
             from,
         });

@@ -36,8 +36,8 @@ impl Server {
         // A new member does not know the users yet.
         if !self.node.takes_tokens() && self.node.state().members.count() > 0 {
             tracing::info!(
-                "there is no admin yet, so every client may read and write everything. See `kvcli \
-                 help user`"
+                "there is no admin yet, so every client without a role may read and write \
+                 everything. See `kvcli help user`"
             );
         }
     }

@@ -82,7 +82,7 @@ struct Session {
     id: SessionId,
     last_seq: u64,
     token: Option<TokenHash>,
-    certificate: Option<String>,
+    certificate: Option<wire::CertifiedName>,
 }
 
 /// A session taken from the pool for one write. It returns to the pool when it is dropped, even if

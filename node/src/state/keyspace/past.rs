@@ -71,7 +71,8 @@ impl Keyspace {
         record.map_or(lost, |record| record.modified.max(start))
     }
 
-    fn oldest_readable(&self, range: KeyRange<'_>) -> Index {
+    /// Returns the oldest log position at which the keys of `range` can be read.
+    pub(crate) fn oldest_readable(&self, range: KeyRange<'_>) -> Index {
         self.oldest(range).max(self.history.compacted())
     }
 
@@ -103,6 +104,31 @@ impl Keyspace {
         let latest = self.position_at(range, wall_ms.saturating_add(error_ms));
         let (Ok(earliest), Ok(latest)) = (earliest, latest) else { return false };
         latest <= self.unchanged_until(range, earliest)
+    }
+
+    /// Returns whether the keys of `range` are known to have had no change after `since` and up to
+    /// `until`. It gives up if both the keys and the changes in between are many.
+    pub(crate) fn is_unchanged_between(
+        &self,
+        range: KeyRange<'_>,
+        since: Index,
+        until: Index,
+    ) -> bool {
+        if since < self.oldest(range) {
+            return false;
+        }
+        self.count_search(range, since);
+        let later = self.history.after(range, since, 0);
+        for (count, change) in later.take_while(|change| change.at.position <= until).enumerate() {
+            self.work.add(CHANGE_STEPS * STEP_WORK);
+            if range.contains(&change.key) {
+                return false;
+            }
+            if count == FEW_CHANGES {
+                return until <= self.unchanged_until(range, since);
+            }
+        }
+        true
     }
 
     /// Adds to each leased record of a page the time that its lease had left when the record was

@@ -114,7 +114,7 @@ impl Keyspace {
     }
 
     /// Returns the steps that a transaction would take if it were applied now.
-    pub(super) fn chosen_steps<'t, 'a>(&self, txn: &'t Txn<'a>) -> Vec<&'t Step<'a>> {
+    pub(crate) fn chosen_steps<'t, 'a>(&self, txn: &'t Txn<'a>) -> Vec<&'t Step<'a>> {
         let mut left = ALLOWANCE;
         txn.choose(&mut |txn| txn.compares.iter().all(|compare| self.compare(compare, &mut left)))
     }
