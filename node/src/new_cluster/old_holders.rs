@@ -8,11 +8,11 @@
 
 use std::rc::Rc;
 
-use wire::{Holder, LeaseId};
+use wire::{Holder, LeaseId, LeaseStatus};
 
 use crate::state::history::change::Moment;
 use crate::state::keyspace::Keyspace;
-use crate::state::leases::LeaseKind;
+use crate::state::leases::{LeaseKind, Leases};
 use crate::state::locks::ClaimId;
 
 /// The user and the host that lists show as the holder of the recovery lease. No client can create
@@ -33,6 +33,13 @@ pub(super) fn protect(keyspace: &mut Keyspace, start: Moment, wait_ms: u64) {
     let holder = Holder { user: RECOVERY.into(), host: RECOVERY.into(), since_ms: start.time_ms };
     let lease = LeaseId::granted_at(start.position);
     keyspace.leases.set_holder(start.position, lease, &Rc::new(holder));
+}
+
+/// Returns whether this is the recovery lease, and it holds no lock. Lists leave it out then, so
+/// that they show the leases of the restored data and nothing else.
+pub(crate) fn is_idle_recovery(leases: &Leases, status: &LeaseStatus) -> bool {
+    status.key_count == 0
+        && leases.holder(status.lease).is_some_and(|holder| holder.host == RECOVERY)
 }
 
 /// Returns the recovery lease, if there is one and it has no claim of the lock `name` yet.

@@ -178,3 +178,16 @@ fn a_user_can_neither_end_nor_prolong_nor_imitate_the_wait_for_old_holders() {
         Some(lease)
     );
 }
+
+#[test]
+fn the_list_of_leases_shows_the_recovery_lease_only_while_it_holds_a_lock() {
+    let mut leader = recovered_leader(LEVEL_0_5);
+    let is_listed = |leader: &crate::fixture::Member| {
+        let reply = leader.node.leases(&Default::default(), 0);
+        let wire::Reply::Leases { holders, .. } = reply else { panic!("{reply:?}") };
+        holders.iter().any(|holder| holder.host == old_holders::RECOVERY)
+    };
+    assert!(!is_listed(&leader));
+    request(&mut leader, 1, claim(b"l", false, 60_000));
+    assert!(is_listed(&leader));
+}

@@ -13,6 +13,7 @@ use super::reads::{WaitingRead, Wanted};
 use super::request_id::{AddressedReply, Caller, ClientId, RequestId};
 use super::shares::Resource;
 use crate::limits;
+use crate::new_cluster::old_holders::is_idle_recovery;
 use crate::node::Node;
 use crate::state::locks::ClaimId;
 use crate::state::map::key::KeyRange;
@@ -229,15 +230,18 @@ impl Node {
         }
     }
 
-    fn leases(&self, caller: &Caller, after: u64) -> Reply {
+    /// Returns a page of the leases that the caller may see.
+    pub(crate) fn leases(&self, caller: &Caller, after: u64) -> Reply {
         let all = &self.state.keyspace.leases;
         let user = self.access().user(caller);
         let time_ms = self.replica.clock.now_ms();
         let is_restricted = self.access().restricts(&caller.credentials);
-        let (leases, last) = match is_restricted && !user.may(Role::Read, b"") {
+        let (mut leases, last) = match is_restricted && !user.may(Role::Read, b"") {
             true => all.list_of(&user.name, after, LEASES_PER_PAGE_MAX, time_ms),
             false => all.list(after, LEASES_PER_PAGE_MAX, time_ms),
         };
+        // A client may ask for one lease by listing from the id before it.
+        leases.retain(|status| status.lease.0.get() - 1 == after || !is_idle_recovery(all, status));
         let holders =
             leases.iter().filter_map(|status| all.holder(status.lease)).cloned().collect();
         Reply::Leases { position: self.state.last_applied().index, last, leases, holders, time_ms }
