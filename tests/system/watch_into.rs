@@ -126,7 +126,7 @@ fn watch_into_runs_its_command_at_the_start_and_after_changes() {
 }
 
 #[test]
-fn watch_into_skips_invalid_file_names_and_refuses_a_foreign_directory() {
+fn watch_into_fails_for_invalid_file_names_and_refuses_a_foreign_directory() {
     let cluster = Cluster::start(1);
     let dir = unique::directory();
     let documents = br#"{"key": "a\u0000b", "value": "1"}
@@ -142,7 +142,7 @@ fn watch_into_skips_invalid_file_names_and_refuses_a_foreign_directory() {
         command.arg(dir);
         tests::cli::CommandOutput::run(command, b"")
     };
-    let ran = watch(&dir.path().join("new")).expect_code(0);
+    let ran = watch(&dir.path().join("new")).expect_code(1).expect_output(&["it lacks 4 keys"]);
     for key in ["a\\x00b", "../x", "a//b", "a"] {
         assert!(ran.stderr.contains(&format!("kvcli: {key} is skipped: ")), "{key}: {ran}");
     }

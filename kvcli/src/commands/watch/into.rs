@@ -81,10 +81,14 @@ pub(super) fn keep(
             has_worked = command::run(command, &Event::complete(position), settings, signals)?;
         }
         if args.limit.is_some_and(|limit| limit <= count) {
-            return if has_worked {
-                Ok(())
-            } else {
-                Err(Failure::No("the command has failed".to_owned()))
+            return match mirror.skipped_count() {
+                _ if !has_worked => Err(Failure::No("the command has failed".to_owned())),
+                0 => Ok(()),
+                skipped => Err(Failure::No(format!(
+                    "{} is incomplete: it lacks {}",
+                    escape(dir.as_os_str().as_bytes()),
+                    output::key_count(skipped as u64)
+                ))),
             };
         }
     }

@@ -167,6 +167,11 @@ impl Mirror {
             .collect()
     }
 
+    /// Returns the number of keys that have no file.
+    pub(super) fn skipped_count(&self) -> usize {
+        self.skipped.len()
+    }
+
     fn apply(&mut self, batch: Batch) -> io::Result<()> {
         for (path, _) in batch.iter().filter(|(_, value)| value.is_none()) {
             self.remove(path)?;
