@@ -87,6 +87,11 @@ impl Survivor {
         self.state.members.origin()
     }
 
+    /// Returns the wall time of the last change of a key, in milliseconds since 1970, or 0.
+    pub fn last_change_ms(&self) -> u64 {
+        self.state.keyspace.history.wall_ms()
+    }
+
     /// Moves the state to `position`, the beginning of the new cluster, which must be above all
     /// positions and versions so far.
     ///

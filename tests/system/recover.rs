@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use raft::Index;
 use tests::raw::Raw;
 use tests::wait::{WAIT_MAX, wait_until};
-use tests::{Cluster, CommandOutput, programs, unique};
+use tests::{Cluster, CommandOutput, host, programs, unique};
 use wire::{
     Frame, Hello, LockOp, NewLease, Op, RefusedReason, Reply, Request, SessionId, WriteId,
     WriteOutcome,
@@ -295,4 +295,20 @@ fn a_node_reports_lost_committed_entries_if_the_majority_restarts_from_old_disk_
     wait_until("n3 says it", WAIT_MAX, || {
         cluster.log(2).contains("the cluster has lost committed entries")
     });
+}
+
+#[test]
+fn recover_refuses_a_clock_that_is_behind_the_last_change() {
+    if host::lacks("faketime", "recover_refuses_a_clock_that_is_behind_the_last_change") {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    cluster.kvcli(["put", "k", "v"]).expect_code(0);
+    cluster.kill_all();
+    let node = &cluster.nodes[0];
+    let mut recover = programs::command("faketime");
+    recover.args(["-f", "-1h"]).arg(programs::kvnode());
+    recover.args(["recover", "--new-cluster", &format!("n1={}", node.peer_addr), "--data-dir"]);
+    recover.arg(&node.data_dir);
+    CommandOutput::run(recover, b"").expect_code(78).expect_output(&["Set the clock"]);
 }

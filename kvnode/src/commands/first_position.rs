@@ -24,14 +24,14 @@ const POSITION_MAX: u64 = 1 << 52;
 /// equals one second.
 const GAP_MIN: u64 = 1_000_000;
 
-/// By how much the clock of the machine that made a backup may be ahead.
+/// By how much the clock of the machine that made a backup or a change may be ahead.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60);
 
 /// Chooses the first log position of a new cluster: `given` by `--position`, or else from the
 /// clock.
 ///
-/// `last` is the last position of the old data, and `made` is the Unix time of its backup, or zero.
-/// Fails if `given` or the clock is out of range. May sleep for up to a second.
+/// `last` is the last position of the old data, and `made` is the Unix time of its backup or of its
+/// last change. Fails if `given` or the clock is out of range. May sleep for up to a second.
 pub(crate) fn choose(given: Option<u64>, last: Index, made: Duration) -> Result<Index, Failure> {
     match given {
         Some(given) if last.0 < given && given <= POSITION_MAX => Ok(Index(given)),

@@ -172,7 +172,8 @@ fn make_cluster(
     }
     let new = only_member(old.node, name, address)?;
     let last = survivor.state.last_applied();
-    let position = first_position::choose(args.position, last.index, Duration::ZERO)?;
+    let changed = Duration::from_millis(survivor.last_change_ms());
+    let position = first_position::choose(args.position, last.index, changed)?;
     found(survivor, position, dir, &new)?;
     let advice = match args.rehearsal {
         true => format!(
