@@ -93,8 +93,8 @@ pub(crate) async fn run(options: Options) -> Result<()> {
     });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let listener =
-        listen(address).with_context(|| format!("cannot listen on --listen {address}"))?;
+    let listener = listen(tls::listenable(address))
+        .with_context(|| format!("cannot listen on --listen {address}"))?;
     let scheme = if server.certificates.is_some() { "https" } else { "http" };
     log(format_args!(
         "serving {scheme}://{address} for {}",

@@ -39,7 +39,7 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [kvetcd]
           args:
-            - --listen=0.0.0.0:2379
+            - "--listen=[::]:2379"
             - --advertise=https://etcd.kvraft.svc:2379
             - --endpoints=kvraft-0.peers.kvraft.svc,kvraft-1.peers.kvraft.svc,kvraft-2.peers.kvraft.svc
             - --tls-cert=/tls/tls.crt

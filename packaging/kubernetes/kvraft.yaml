@@ -64,14 +64,12 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      affinity:
+      affinity: # one pod per machine, so that no single failure takes a majority
         podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {app.kubernetes.io/name: kvraft}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: kvraft}
       containers:
         - name: kvnode
           image: kvraft
@@ -84,8 +82,10 @@ spec:
             # The first members. It stays as it is when the cluster grows.
             - name: KVNODE_CLUSTER
               value: kvraft-0=kvraft-0.peers.kvraft.svc:7217,kvraft-1=kvraft-1.peers.kvraft.svc:7217,kvraft-2=kvraft-2.peers.kvraft.svc:7217
-            - {name: KVNODE_LISTEN_PEER, value: "0.0.0.0:7217"}
-            - {name: KVNODE_LISTEN_HTTP, value: "0.0.0.0:7317"}
+            # All addresses of the pod, whether they are IPv4 or IPv6.
+            - {name: KVNODE_LISTEN_CLIENT, value: "[::]:7117"}
+            - {name: KVNODE_LISTEN_PEER, value: "[::]:7217"}
+            - {name: KVNODE_LISTEN_HTTP, value: "[::]:7317"}
             - {name: KVNODE_ADVERTISE_CLIENT, value: "$(KVNODE_NAME).peers.kvraft.svc:7117"}
             - {name: KVNODE_ADVERTISE_PEER, value: "$(KVNODE_NAME).peers.kvraft.svc:7217"}
             - {name: KVNODE_ADVERTISE_HTTP, value: "$(KVNODE_NAME).peers.kvraft.svc:7317"}

@@ -25,6 +25,7 @@ etcd_client() {
 start_with_the_last_release() {
     follow Prepare
     follow Prepare 2
+    follow Prepare 3
     docker tag kvraft:old "$repository:old"
     docker push --quiet "$repository:old"
     sed -i 's/newTag: .*/newTag: old/' $manifests/kustomization.yaml

@@ -54,6 +54,8 @@ issue() {
 
 kubernetes() {
     yq . "$packaging"/kubernetes/{kvraft,certificates,kvetcd}.yaml >manifests.json
+    # No two nodes share a machine.
+    [ "$(pod '.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey')" = kubernetes.io/hostname ]
     new_key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
     openssl req -x509 "${new_key[@]}" -days 3650 -subj /CN=CA -keyout ca.key -out ca.crt
     for secret in $(pod '.volumes[].secret.secretName'); do issue "$secret"; done
@@ -72,6 +74,10 @@ kubernetes() {
     [[ $(ip netns exec kvraft-0 chroot --userspec=65534:65534 kvraft-0 /programs/kvnode found --data-dir /data/node 2>&1) = *'only root and the user'* ]]
     inside kvraft-0 kvnode found
     soon probe kvraft-2 readiness
+    # In a Kubernetes with IPv6, probes go to such an address.
+    if ip -netns kvraft-2 address add fd00::1/128 dev lo; then
+        ip netns exec kvraft-2 curl --silent --fail --noproxy '*' --insecure 'https://[fd00::1]:7317/readyz'
+    fi
     # As behind `kubectl port-forward`.
     inside kvraft-0 kvcli --endpoints 127.0.0.1 put k v
     inside kvraft-1 kvcli backup - >backup

@@ -227,7 +227,7 @@ impl<'a> Planner<'a> {
         })?;
         // The first address decides whether other machines can connect.
         let mut alike = all.iter().copied().filter(|one| is_loopback(one) == is_loopback(&all[0]));
-        let found = alike.find(is_of_this_machine).unwrap_or(all[0]);
+        let found = tls::listenable(alike.find(is_of_this_machine).unwrap_or(all[0]));
         let is_misleading = is_loopback(&found)
             && !means_loopback(port.listen)
             && self.addresses.is_own_name(port.listen);

@@ -34,7 +34,7 @@ pub use files::{
     Client, Files, Node, Versions, expiry_warning, exposed_key, foreign_config,
     signature_algorithms,
 };
-pub use lookup::{look_up, look_up_all};
+pub use lookup::{listenable, look_up, look_up_all};
 pub use pem::{FileError, Revocations, certificates};
 pub use refusal::Refusal;
 pub use socket::{Socket, check_name};

@@ -1,8 +1,19 @@
 //! Finds the socket addresses of a host.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 
 use wire::address::Address;
+
+/// Returns the socket to listen on for `socket`. That is the same, except that `[::]` becomes
+/// `0.0.0.0` on a machine without IPv6, so that one setting means all addresses everywhere.
+pub fn listenable(socket: SocketAddr) -> SocketAddr {
+    let lacks_ipv6 = || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_err();
+    if socket.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6() {
+        (Ipv4Addr::UNSPECIFIED, socket.port()).into()
+    } else {
+        socket
+    }
+}
 
 /// Resolves `address` to all its socket addresses, of which there is at least one. This can block
 /// for seconds, unless the address is a [literal](Address::literal).
