@@ -693,6 +693,9 @@ pub(crate) struct DeleteArgs {
     /// Print how many keys there are, and delete none.
     #[arg(long, conflicts_with = "key")]
     pub(crate) dry_run: bool,
+    /// Do not ask on a terminal, even if the delete may be too large to be undone.
+    #[arg(short, long, conflicts_with = "key")]
+    pub(crate) yes: bool,
     /// Exit 1 if there was no such key.
     #[arg(long)]
     pub(crate) must_exist: bool,

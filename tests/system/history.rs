@@ -198,6 +198,35 @@ fn a_delete_says_whether_it_can_be_undone() {
     run(&cluster, 0, "delete --prefix k/").expect_output(&["too large to be undone"]);
 }
 
+#[test]
+fn a_delete_that_could_not_be_undone_asks_first_on_a_terminal() {
+    let cluster = Cluster::start(1);
+    text(&cluster, "cluster history 4MiB");
+    let on_terminal = |arguments: &str, answer: &str, code| {
+        let kvcli = programs::kvcli();
+        let line = format!("'{}' --endpoints {} {arguments}", kvcli.display(), cluster.endpoints());
+        let mut script = programs::command("script");
+        script.args(["-qec", &line, "/dev/null"]).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
+        let screen = CommandOutput::run(script, answer.as_bytes()).expect_code(code).stdout;
+        String::from_utf8_lossy(&screen).contains("[y/N]")
+    };
+    fill(&cluster, "small/", 3, 1);
+    assert!(!on_terminal("delete --prefix small/", "", 0));
+    let fill_large = || {
+        for part in ["large/a", "large/b", "large/c"] {
+            fill(&cluster, part, 20, 60_000);
+        }
+    };
+    fill_large();
+    assert!(on_terminal("delete --all", "\n", 1));
+    assert_eq!(text(&cluster, "scan --count"), "60\n");
+    assert!(on_terminal("delete --prefix large/", "y\n", 0));
+    assert_eq!(text(&cluster, "scan --count"), "0\n");
+    fill_large();
+    assert!(!on_terminal("delete --prefix large/ --yes", "", 0));
+    assert_eq!(text(&cluster, "scan --count"), "0\n");
+}
+
 /// Reverts all keys on a terminal, and runs other commands while the confirmation prompt waits. The
 /// revert must exit with 1.
 fn revert_during(cluster: &Cluster, to: u64, lines: &[&str], answer: &str) -> String {

@@ -104,18 +104,17 @@ fn status(settings: &Settings) -> Result<HistoryStatus, Failure> {
 }
 
 /// Warns if a delete of this prefix would be too large for the key history to keep, so that it
-/// could not be undone. Says nothing if that cannot be determined.
-pub(crate) fn before_delete(prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
-    match fits(RangeRead::prefix(settings.namespace.key(prefix)), settings) {
-        Ok(false) => output::warn(
+/// could not be undone. Returns whether it has warned.
+pub(crate) fn warn_of_final_delete(prefix: &[u8], settings: &Settings) -> Result<bool, Failure> {
+    let is_final = !fits(RangeRead::prefix(settings.namespace.key(prefix)), settings)?;
+    if is_final {
+        output::warn(
             settings.mode,
-            "this delete may be too large to be undone. First run `kvcli backup FILE`, or \
-             see what limits the history: kvcli cluster history",
-        ),
-        Ok(true) | Err(Failure::Clerk { .. }) => {}
-        Err(failure) => return Err(failure),
+            "this delete may be too large to be undone. First run `kvcli backup FILE`, or see what \
+             limits the history: kvcli cluster history",
+        );
     }
-    Ok(())
+    Ok(is_final)
 }
 
 /// Returns whether the key history has enough memory to keep these keys if they are deleted. It

@@ -16,6 +16,7 @@ use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
 use crate::commands::scans::{self, Streamed};
 use crate::failure::{Failure, request_failure};
+use crate::input::question;
 use crate::output::{document, key_count, say, warn};
 
 #[derive(Serialize)]
@@ -37,9 +38,16 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         let keys = RangeRead::prefix(settings.namespace.key(prefix.as_bytes()));
         let request = requests::scan(RangeRead { keys_only: true, ..keys }, false);
         let Streamed { count, position } = scans::stream(request, settings, |_, _| Ok(()))?;
-        history::before_delete(prefix.as_bytes(), settings)?;
-        (count, position)
+        match history::warn_of_final_delete(prefix.as_bytes(), settings) {
+            Ok(_) | Err(Failure::Clerk { .. }) => (count, position),
+            Err(failure) => return Err(failure),
+        }
     } else {
+        // A resumed delete was confirmed when it began, and may have happened.
+        let may_ask = !args.yes && settings.resume.is_none() && question::can_ask();
+        if may_ask && history::warn_of_final_delete(prefix.as_bytes(), settings)? {
+            question::confirm("delete these keys for good?")?;
+        }
         let mut arguments = named.clone();
         if args.must_exist {
             arguments += " --must-exist";

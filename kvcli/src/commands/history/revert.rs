@@ -8,30 +8,26 @@ mod leases; // the leases with which keys come back
 mod plan; // the steps, and their file
 
 use std::ffi::OsString;
-use std::io::{self, BufWriter, IsTerminal as _, Write as _};
-use std::os::fd::AsFd as _;
+use std::io::{self, BufWriter, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{ArgGroup, Args};
 use clerk::internal::requests;
 use clerk::{At, ClerkError, Index, RangeRead};
 use cli::escape;
 use cli::words::quote;
-use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use self::apply::Outcome;
 use self::leases::{Choice, LiveLeases};
 use self::plan::{PlanFile, SavedPlan, Skipped, Step};
 use super::diff::{Counts, Differences, Printer, Sides};
-use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
 use crate::commands::{operand, prefixes, stored_key};
 use crate::failure::{Failure, request_failure};
+use crate::input::question;
 use crate::output::{self, document, key_count, say};
 
 /// The maximum number of keys in the preview of a revert. `--dry-run` prints all.
@@ -79,7 +75,7 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         return resume(path, settings);
     }
     let (keys, named) = keys(args, settings)?;
-    if !(args.yes || args.dry_run || io::stdin().is_terminal() && io::stderr().is_terminal()) {
+    if !(args.yes || args.dry_run || question::can_ask()) {
         return Err(Failure::Usage(
             "there is no terminal to ask on: see the changes with --dry-run, and make them with \
              --yes"
@@ -108,7 +104,7 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         return ensure_complete(outcome.skipped);
     }
     if !args.yes && !steps.is_empty() {
-        confirm(steps.len())?;
+        question::confirm(&format!("revert {}?", key_count(steps.len() as u64)))?;
     }
     if transactions > 1 {
         let file = PlanFile::create(&cluster_id(settings)?, &steps, outcome.skipped)
@@ -211,26 +207,6 @@ fn make_plan(
         output::warn(settings.mode, &format!("left out: {more} more; --dry-run names all"));
     }
     Ok((steps, left_out.len()))
-}
-
-/// Asks the user to confirm the revert of `count` keys, and fails unless the answer is yes. Ctrl-C
-/// ends only this command, not a shell that runs it.
-fn confirm(count: usize) -> Result<(), Failure> {
-    let interrupts = Interrupts::catch()?;
-    let stdin = io::stdin();
-    write!(io::stderr(), "revert {}? [y/N] ", key_count(count as u64))?;
-    let mut inputs =
-        [interrupts.as_fd(), stdin.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-    while poll(&mut inputs, PollTimeout::NONE) == Err(Errno::EINTR) {}
-    if interrupts.take_pending() {
-        return Err(Failure::Stopped(interrupts.last()));
-    }
-    let mut answer = String::new();
-    stdin.read_line(&mut answer).context("cannot read the answer").map_err(Failure::Local)?;
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::No("not confirmed: nothing was changed".into())),
-    }
 }
 
 fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
