@@ -308,8 +308,8 @@ impl State {
         !claims.is_empty() && self.sessions.check(user, write_id) == Admission::Run
     }
 
-    /// Returns the user who owns the session of a write by `author`. A change of users has an author
-    /// even if its client needs no roles, but the sessions of such a client have no owner.
+    /// Returns the user who owns the session of a write by `author`. A change of users has an
+    /// author even if its client needs no roles, but the sessions of such a client have no owner.
     fn session_owner<'a>(&self, author: &'a str, op: &DecodedOp<'_>) -> &'a str {
         let is_open = matches!(op.op(), Op::User(_))
             && wire::LEVEL_0_5 <= self.level.level

@@ -141,8 +141,8 @@ encoded! {
         /// Whether the lease was created implicitly by a put or lock request with a TTL, and so is
         /// removed with the last key or lock that uses it.
         pub is_own: bool,
-        /// Whether every writer may renew the lease, because it had no owner and no keys when a user
-        /// first used it.
+        /// Whether every writer may renew the lease, because it had no owner and no keys when a
+        /// user first used it.
         pub stays_open: bool as access::InType,
         /// The client that has created the lease.
         pub holder: Holder as Trailing<Holder>,

@@ -295,8 +295,8 @@ impl<'a> Access<'a> {
         if self.restricts(&caller.credentials) { &self.user(caller).name } else { "" }
     }
 
-    /// The user that the log names as the author of `op`. From level 7 on, a change of users has one
-    /// even if the client needs no roles, because it matters who has limited a user.
+    /// The user that the log names as the author of `op`. From level 7 on, a change of users has
+    /// one even if the client needs no roles, because it matters who has limited a user.
     pub(super) fn author(&self, caller: &Caller, op: &Op<'_>) -> &'a str {
         let is_named = matches!(op, Op::User(_)) && wire::LEVEL_0_5 <= self.state.level.level;
         if is_named { &self.user(caller).name } else { self.owner(caller) }
@@ -307,8 +307,8 @@ impl<'a> Access<'a> {
         self.is_restricted() || self.state.users.limit(credentials)
     }
 
-    /// Returns whether all clients need roles, because the cluster has an admin or is about to get its
-    /// first one.
+    /// Returns whether all clients need roles, because the cluster has an admin or is about to get
+    /// its first one.
     pub(super) fn is_restricted(&self) -> bool {
         self.state.users.are_enforced() || self.first_admin.is_some()
     }

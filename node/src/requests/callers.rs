@@ -50,7 +50,8 @@ impl Node {
         Access::new(&self.state, &self.replica)
     }
 
-    /// Returns whether all clients need roles, because the cluster has an admin or is about to get one.
+    /// Returns whether all clients need roles, because the cluster has an admin or is about to get
+    /// one.
     pub fn is_restricted(&self) -> bool {
         self.access().is_restricted()
     }

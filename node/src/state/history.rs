@@ -119,8 +119,8 @@ impl History {
         self.head.revision
     }
 
-    /// Returns the position of the last change of any key, and the wall time of the entry at `index`
-    /// that is being applied.
+    /// Returns the position of the last change of any key, and the wall time of the entry at
+    /// `index` that is being applied.
     pub(super) fn now(&self, index: Index) -> Dated {
         Dated { position: self.revision().min(index), wall_ms: self.entry_wall_ms }
     }
