@@ -5,7 +5,7 @@
 //! compares the cluster with etcd to find out what is left to do.
 
 mod grpc; // calls to etcd
-mod keys; // writes the keys in their order
+mod keys; // writes the keys with their revisions
 mod leases; // grants the leases, and keeps them alive
 mod p521; // the signatures of `etcd --auto-tls`
 mod source; // what etcd has
@@ -13,13 +13,12 @@ mod target; // what the cluster has
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use clerk::internal::Driver;
-use clerk::{AsyncClerk, ClerkError, Index, RangeRead};
+use clerk::{AsyncClerk, ClerkError, Index, RangeRead, RejectedReason};
+use wire::{ImportOp, ImportedRevisions, Op};
 
 use self::leases::Keepers;
 use self::source::Content;
@@ -28,8 +27,9 @@ use crate::log;
 use crate::options::{ClusterOptions, time, url};
 
 const EXAMPLES: &str = "\
-Users and the history are not copied, and etcd is only read. If the cluster has users, you must be
-an admin of all keys. After a failure, run the same command again.
+Keys keep their revisions and versions. Users and the history are not copied, and etcd is only read.
+If the cluster has users, you must be an admin of all keys. After a failure, run the same command
+again.
 
 Examples:
   kvetcd import http://127.0.0.1:12379 --endpoints 127.0.0.1:7117
@@ -43,6 +43,12 @@ Exit codes: 0 the cluster has all of etcd's keys and leases, 1 refused or failed
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The most bytes of a key that a message shows.
 const KEY_SHOWN_MAX: usize = 100;
+/// How far a cluster's revision must be above etcd's to show that it was restored. At 10,000 writes
+/// a second, counting that far would take years.
+const RESTORED_GAP: u64 = 1 << 40;
+/// How many revisions after etcd's last one a watch may start from in a restored cluster. That has
+/// skipped them, so none of its own clients can mean one.
+const SKIPPED_REVISIONS: u64 = 1 << 32;
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -50,7 +56,7 @@ pub(crate) struct Options {
     /// The client URL of a member of etcd
     #[arg(value_name = "URL", value_parser = source_url)]
     source: String,
-    /// For an https URL: the CA of etcd's certificate
+    /// For an https URL: the CA of etcd's certificate, or that certificate if it is self-signed
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
     /// The certificate to show to etcd
@@ -65,7 +71,8 @@ pub(crate) struct Options {
 
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Go on if the cluster has other keys. They stay, unless etcd has keys of the same names
+    /// Go on if the cluster has other keys. They stay, unless etcd has keys of the same names, but
+    /// their history is dropped
     #[arg(long)]
     merge: bool,
     /// How long one request to either side may take
@@ -85,10 +92,10 @@ fn source_url(text: &str) -> Result<String> {
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let settings = options.cluster.clerk()?.with_timeout(options.timeout);
-    let clerk = AsyncClerk::new(&options.cluster.endpoints, settings.clone())?;
+    let clerk = AsyncClerk::new(&options.cluster.endpoints, settings)?;
     let probe = clerk.range_page(RangeRead { limit: Some(0), ..RangeRead::default() });
     let revision = probe.await.context("cannot read the cluster")?.revision.0;
-    let content = Arc::new(Content::read(options).await?);
+    let content = Content::read(options).await?;
     check_revision(revision, content.revision)?;
     keys::check_limits(&content)?;
     let before = Comparison::of(&clerk, &content).await?;
@@ -106,26 +113,20 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         let keepers = Keepers::start(&clerk, &content).await?;
         // Leases of an earlier import may have expired meanwhile, and taken their keys with them.
         let present = Comparison::of(&clerk, &content).await?;
-        let endpoints = options.cluster.endpoints.clone();
-        let shared = Arc::clone(&content);
-        let timeout = options.timeout;
-        let write =
-            move || keys::write(Driver::new(endpoints, settings)?, &shared, &present, timeout);
-        tokio::task::spawn_blocking(write).await??;
-
-        compact_old_revisions(&clerk, content.revision).await?;
+        keys::write(&clerk, &present.missing).await?;
 
         log("comparing both sides");
         let after = Comparison::of(&clerk, &content).await?;
-        if let Some(&place) = after.missing(&content).first() {
-            let record = &content.records[place];
+        if let Some(record) = after.missing.first() {
             bail!("{} has changed in the cluster: stop its clients", shown(&record.key));
         }
         content.confirm(options).await.with_context(|| options.source.clone())?;
+        let revisions = imported_revisions(content.revision, &after);
+        apply(&clerk, Op::Import(ImportOp::Finish(revisions))).await?;
         keepers.finish().await
     };
     copy.await.context("the import is incomplete, and can be repeated")?;
-    let Content { revision, records, leases } = &*content;
+    let Content { revision, records, leases } = &content;
     let counts = format!("{} keys and {} leases", records.len(), leases.len());
     Ok(writeln!(std::io::stdout(), "the cluster has all {counts} of etcd's revision {revision}")?)
 }
@@ -143,16 +144,23 @@ Start that node, add the others as it tells you, and import again"
     Ok(())
 }
 
-/// Compacts the cluster's history past etcd's revision `source`, so that clients that come over
-/// from etcd cannot resume their watches, and read the keys again.
-///
-/// Otherwise a client that waits for a lock would go on with its old revision, find no older key,
-/// and believe that it holds the lock.
-async fn compact_old_revisions(clerk: &AsyncClerk, source: i64) -> Result<()> {
-    let resumed = Index(source.cast_unsigned() + 1);
-    match clerk.compact(resumed.next()).await {
-        Err(ClerkError::PositionGone { .. }) => Ok(()),
-        compacted => compacted.context("cannot drop the history up to etcd's revision"),
+/// Returns the revisions from which etcd's clients can go on watching, given etcd's last revision
+/// `source` and the comparison that has found all its keys in the cluster.
+fn imported_revisions(source: i64, complete: &Comparison<'_>) -> ImportedRevisions {
+    let Comparison { position, has_other_keys, .. } = *complete;
+    let first = Index(source.cast_unsigned());
+    let is_restored = RESTORED_GAP < position.0.saturating_sub(first.0);
+    let last = if is_restored { Index(first.0 + SKIPPED_REVISIONS) } else { first };
+    ImportedRevisions { first, last, position, has_other_keys }
+}
+
+/// Makes one write of the import, and fails unless it takes effect.
+async fn apply(clerk: &AsyncClerk, op: Op<'_>) -> Result<()> {
+    match clerk.execute(op.into()).await {
+        Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
+            bail!("the cluster's level is too low for an import: kvcli cluster pin-level none")
+        }
+        written => Ok(clerk::internal::effective(written?).map(drop)?),
     }
 }
 

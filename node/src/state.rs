@@ -293,6 +293,7 @@ impl State {
         };
         self.keyspace.separates_expiries = wire::LEVEL_0_4 <= self.level.level;
         self.keyspace.keeps_time_left = wire::LEVEL_0_5 <= self.level.level;
+        self.keyspace.compacts_to_last_change = wire::LEVEL_0_5 <= self.level.level;
         let is_due = self.keyspace.leases.has_expired(header.time_ms);
         if !is_due || self.keyspace.separates_expiries && may_change_keys() {
             self.keyspace.begin_without_expiry(index, header.time_ms);

@@ -5,6 +5,7 @@ pub(crate) mod clock; // notes about the wall clock
 pub mod decoded_op; // an operation with its transaction, decoded once
 pub mod history; // compaction, and the size of the history
 pub(crate) mod idempotency; // writes with an idempotency key
+pub(crate) mod import; // keys from another store, with their revisions
 pub(crate) mod key; // the limits of keys, and ranges of them
 pub mod lease; // leases: keys that are deleted unless the lease is renewed
 pub(crate) mod level; // the level of a cluster
@@ -59,6 +60,8 @@ encoded! {
         } = 12,
         /// Compacts the key history, or sets its maximum size or age.
         History(history::HistoryOp) = 13,
+        /// Imports a key from another store, or finishes such an import. Level 7.
+        Import(import::ImportOp<'a>) = 14,
     }
 
     /// The payload of a command entry, after `COMMAND_VERSION`.
@@ -186,14 +189,17 @@ impl<'a> Op<'a> {
         Op::write(self, out);
     }
 
-    /// Returns the key of an `Op::Key`, or `None` for other operations.
+    /// Returns the key of an `Op::Key` or an imported key, or `None` for other operations.
     pub fn key(&self) -> Option<&'a [u8]> {
-        if let Op::Key { key, .. } = self { Some(key) } else { None }
+        match self {
+            Op::Key { key, .. } | Op::Import(import::ImportOp::Key { key, .. }) => Some(key),
+            _ => None,
+        }
     }
 
     /// Returns whether the operation is of a kind that can write or delete keys.
     pub fn may_change_keys(&self) -> bool {
-        matches!(self, Op::Key { .. } | Op::Txn { .. } | Op::Lease(LeaseOp::Revoke { .. }))
+        self.key().is_some() || matches!(self, Op::Txn { .. } | Op::Lease(LeaseOp::Revoke { .. }))
     }
 
     /// Decodes the transaction of an `Op::Txn`, which allocates. Returns `None` for other
@@ -221,6 +227,7 @@ impl<'a> Op<'a> {
             Op::Key { key, only_if, write } => write.validate(key).and(validate_values(only_if)),
             Op::Txn { encoded } => Txn::decode(encoded)?.validate(),
             Op::History(history) => history.validate(),
+            Op::Import(import) => import.validate(),
             Op::Lease(lease) => lease.validate(),
             Op::Lock(lock) => lock.validate(),
             Op::User(user) => user.validate(),

@@ -63,6 +63,7 @@ pub use command::clock::{BootTime, ClockNote, ClockPeriod, OpenPeriod};
 pub use command::decoded_op::DecodedOp;
 pub use command::history::{HistoryBudget, HistoryLimit, HistoryOp};
 pub use command::idempotency::{IdempotencyKey, encode_keyed_write, is_keyed_write};
+pub use command::import::{ImportOp, ImportedRevisions};
 pub use command::key::{prefix_end, prefixes_of};
 pub use command::lease::{KeyLease, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, NewLease};
 pub use command::lock::{ClaimState, LockClaim, LockOp};

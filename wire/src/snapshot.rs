@@ -27,6 +27,7 @@
 //! |   20 | a `SavedLease` that stays open      | as those of type 4; level 7 |
 //! |   23 | the time left (8 bytes) and a `SavedChange` | as those of type 13; level 7 |
 //! |   24 | a `SavedClocks`                     | one at most, after type 11; level 7 |
+//! |   28 | an `ImportedRevisions`              | one at most, after type 11; level 7 |
 //!
 //! Users come first, then horizons, then sessions, then idempotency keys, then leases, then claims
 //! of locks, then keys, then the history. The head has the numbers of sessions and keys and the
@@ -49,6 +50,7 @@ use crate::codec::{
     Address, DecodeError, Field, Later, Name, Reader, Rest, Trailing, decode, decode_start,
     read_list, write_list,
 };
+use crate::command::import::ImportedRevisions;
 use crate::command::lease::LeaseId;
 use crate::command::user::{Holder, User};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
@@ -83,6 +85,7 @@ mod record_type {
     pub(super) const OPEN_LEASE: u8 = 20;
     pub(super) const LEASED_CHANGE: u8 = 23;
     pub(super) const CLOCKS: u8 = 24;
+    pub(super) const IMPORTED: u8 = 28;
 }
 
 encoded! {
@@ -373,6 +376,8 @@ pub enum Record<'a> {
     Change(Option<u64>, SavedChange<'a>),
     /// What the leaders have logged about the wall clock.
     Clocks(SavedClocks),
+    /// The revisions of an imported store from which its readers can go on.
+    Imported(ImportedRevisions),
 }
 
 fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
@@ -491,6 +496,13 @@ impl SavedClocks {
     }
 }
 
+impl ImportedRevisions {
+    /// Appends these revisions to `out` as a snapshot record.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        encode_record(out, record_type::IMPORTED, |out| ImportedRevisions::write(self, out));
+    }
+}
+
 impl SavedLease {
     /// Appends the lease to `out` as a snapshot record.
     ///
@@ -568,6 +580,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             Record::Change(Some(left_ms), SavedChange::read(&mut reader, "change")?)
         }
         record_type::CLOCKS => Record::Clocks(decode(body)?),
+        record_type::IMPORTED => Record::Imported(decode(body)?),
         record_type::RETENTION => Record::Kept(decode(body)?),
         record_type::BRANCH => Record::Branch(decode(body)?),
         record_type::LEASED_KEY => {
@@ -635,7 +648,8 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let code = header.u8("record type")?;
     let len = u32::read(&mut header, "record length")? as usize;
     let is_known = (record_type::HEAD..=record_type::OPEN_LEASE).contains(&code)
-        || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code);
+        || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code)
+        || code == record_type::IMPORTED;
     if !is_known {
         return Err(unknown_type(code));
     }
@@ -989,6 +1003,7 @@ mod tests {
                         Record::Branch(branch) => branch.encode(&mut again),
                         Record::Change(left_ms, change) => change.encode(left_ms, &mut again),
     Record::Clocks(clocks) => clocks.encode(&mut again),
+                        Record::Imported(imported) => imported.encode(&mut again),
                         Record::Key(lease, key) => key.encode(lease, &mut again),
                         Record::Lease(lease) => lease.encode(&mut again),
                         Record::Claim(claim) => claim.encode(&mut again),

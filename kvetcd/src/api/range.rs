@@ -35,7 +35,8 @@ pub(crate) async fn range(
             Err(Error::Compacted(_)) if request.revision <= 0 => {
                 break Box::pin(read_view(caller, read_for(&request)?, &mut buffer)).await?;
             }
-            // `kvcli compact now` can pass the present revision, which must stay readable.
+            // Below level 7, `kvcli compact now` can pass the present revision, which must stay
+            // readable.
             Err(compacted @ Error::Compacted(_)) => {
                 let present = read_for(&RangeRequest { revision: 0, ..request.clone() })?;
                 let check = |page: RangePage| match page.revision.0.cast_signed() {

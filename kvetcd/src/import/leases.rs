@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use clerk::{AsyncClerk, ClerkError, LeaseId, RejectedReason};
+use anyhow::{Context as _, Result};
+use clerk::{AsyncClerk, ClerkError, LeaseId};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use wire::limits::TTL_MS_MAX;
 use wire::{LeaseOp, Op};
 
-use super::Progress;
 use super::source::Content;
+use super::{Progress, apply};
 use crate::api::native_lease;
 
 /// The number of leases that are granted at the same time, so that they share their syncs.
@@ -57,12 +57,7 @@ async fn grant(clerk: &AsyncClerk, lease: LeaseId, ttl_ms: u64) -> Result<()> {
         Err(ClerkError::LeaseNotFound) => {}
         renewed => return Ok(renewed?),
     }
-    match clerk.execute(Op::Lease(LeaseOp::Import { lease, ttl_ms }).into()).await {
-        Err(ClerkError::Rejected { reason: RejectedReason::Level }) => {
-            bail!("the cluster's level is too low to import leases: kvcli cluster pin-level none")
-        }
-        written => Ok(clerk::internal::effective(written?).map(drop)?),
-    }
+    apply(clerk, Op::Lease(LeaseOp::Import { lease, ttl_ms })).await
 }
 
 async fn keep(

@@ -24,7 +24,6 @@ const READS_AT_ONCE: usize = 32;
 /// All keys and leases of etcd, with the revision at which the keys were read.
 pub(super) struct Content {
     pub(super) revision: i64,
-    /// The keys, in the order of their creation.
     pub(super) records: Vec<KeyValue>,
     /// The TTL with which each lease was granted, in seconds, by lease id.
     pub(super) leases: BTreeMap<i64, u64>,
@@ -40,18 +39,29 @@ impl Content {
             anyhow::Ok(Content { revision, records, leases })
         };
         let content = read.await.with_context(|| format!("cannot read {}", options.source))?;
-        match content.records.iter().find(|record| content.lacks_lease_of(record)) {
-            Some(record) => {
-                bail!("{} has just got a lease: stop etcd's writers", shown(&record.key))
-            }
-            None => Ok(content),
-        }
+        content.check_ttls()?;
+        Ok(content)
+    }
+
+    /// Fails if etcd has not told the TTL of a key's lease. Such a key must not become permanent.
+    fn check_ttls(&self) -> Result<()> {
+        let mut records = self.records.iter();
+        let Some(record) = records.find(|record| self.lacks_lease_of(record)) else {
+            return Ok(());
+        };
+        bail!(
+            "{} has the lease {:x}, which etcd does not list. Nothing was changed. Stop etcd's \
+             writers, and import again. If that does not help, delete the key in etcd, or put it \
+             again, with another lease or with none",
+            shown(&record.key),
+            record.lease
+        )
     }
 
     /// Reads etcd again, and fails if it differs from this content, except that leases may have
     /// expired or been revoked.
     pub(super) async fn confirm(&self, options: &Options) -> Result<()> {
-        // The first connection may have been idle for longer than its login lasts.
+        // The first connection may have been idle for so long that it was closed.
         let etcd = Etcd::connect(options).await?;
         // Now leases come last, so that the lease of each expired key is gone, too.
         let (revision, records) = read_keys(&etcd).await?;
@@ -113,7 +123,7 @@ async fn read_leases(etcd: &Etcd) -> Result<BTreeMap<i64, u64>> {
     Ok(ttls)
 }
 
-/// Returns etcd's current revision, and all keys at that revision in the order of their creation.
+/// Returns etcd's current revision, and all keys at that revision.
 async fn read_keys(etcd: &Etcd) -> Result<(i64, Vec<KeyValue>)> {
     let mut request =
         RangeRequest { key: vec![0], range_end: vec![0], limit: PAGE_KEYS, ..Default::default() };
@@ -130,13 +140,21 @@ async fn read_keys(etcd: &Etcd) -> Result<(i64, Vec<KeyValue>)> {
         let Some(last) = records.last().filter(|_| page.more) else { break };
         request.key = [&last.key[..], &[0]].concat();
     }
-    records.sort_by_key(|record| record.create_revision);
     Ok((request.revision, records))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_import_refuses_a_key_whose_lease_has_no_known_ttl() {
+        let records = vec![KeyValue { key: "k".into(), lease: 7, ..KeyValue::default() }];
+        let mut content = Content { revision: 1, records, leases: BTreeMap::from([(8, 10)]) };
+        assert!(content.check_ttls().is_err());
+        content.leases.insert(7, 10);
+        assert!(content.check_ttls().is_ok());
+    }
 
     #[test]
     fn an_import_fails_if_etcd_changes_meanwhile_except_by_the_end_of_a_lease() {

@@ -7,11 +7,16 @@ use clerk::{AsyncClerk, Index, Range};
 
 use super::source::Content;
 use crate::api::etcd_lease;
+use crate::messages::KeyValue;
 
 /// The result of comparing the cluster's keys and leases with those of etcd.
-pub(super) struct Comparison {
-    /// What the cluster has under each of etcd's keys, in the order of `Content::records`.
-    pub(super) copies: Vec<Found>,
+pub(super) struct Comparison<'a> {
+    /// The log position at which the cluster's keys were read.
+    pub(super) position: Index,
+    /// The keys of etcd that the cluster lacks, or has with another value, lease or revision.
+    pub(super) missing: Vec<&'a KeyValue>,
+    /// Whether the cluster has any key that etcd lacks.
+    pub(super) has_other_keys: bool,
     /// The first key in the cluster that etcd lacks, or has with another value or lease. Leftovers
     /// of an earlier import whose lease has since ended in etcd do not count, as they will expire.
     pub(super) first_other: Option<Vec<u8>>,
@@ -20,18 +25,8 @@ pub(super) struct Comparison {
     taken_lease: Option<i64>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
-    Nothing,
-    /// The cluster has the key, but with another value or lease than etcd.
-    Different,
-    Equal {
-        created: Index,
-    },
-}
-
-impl Comparison {
-    pub(super) async fn of(clerk: &AsyncClerk, content: &Content) -> Result<Comparison> {
+impl<'a> Comparison<'a> {
+    pub(super) async fn of(clerk: &AsyncClerk, content: &'a Content) -> Result<Comparison<'a>> {
         let mut imported = BTreeSet::new();
         let mut taken_lease = None;
         for listed in clerk.leases().await? {
@@ -44,28 +39,28 @@ impl Comparison {
             }
         }
 
-        let places =
-            BTreeMap::from_iter(content.records.iter().map(|record| &record.key).zip(0_usize..));
-        let mut copies = vec![Found::Nothing; places.len()];
+        let mut missing =
+            BTreeMap::from_iter(content.records.iter().map(|record| (&record.key, record)));
+        let mut has_other_keys = false;
         let mut first_other = None;
         let mut scan = clerk.scan(Range::prefix("")).await?;
-        while let Some(found) = scan.next().await.transpose()? {
-            let lease = found.lease.map_or(0, etcd_lease);
-            let is_expected = match places.get(&found.key) {
-                Some(&place) => {
-                    let record = &content.records[place];
-                    let is_equal = record.value == found.value && record.lease == lease;
-                    let equal = Found::Equal { created: found.created };
-                    copies[place] = if is_equal { equal } else { Found::Different };
-                    is_equal
+        while let Some(found) = scan.next().await.transpose()?.map(KeyValue::from) {
+            let is_expected = if let Some(&record) = missing.get(&found.key) {
+                if *record == found {
+                    missing.remove(&found.key);
                 }
-                None => imported.contains(&lease) && !content.leases.contains_key(&lease),
+                record.value == found.value && record.lease == found.lease
+            } else {
+                has_other_keys = true;
+                imported.contains(&found.lease) && !content.leases.contains_key(&found.lease)
             };
             if !is_expected {
                 first_other.get_or_insert(found.key);
             }
         }
-        Ok(Comparison { copies, first_other, taken_lease })
+        let position = scan.position();
+        let missing = missing.into_values().collect();
+        Ok(Comparison { position, missing, has_other_keys, first_other, taken_lease })
     }
 
     /// Fails if a client of the cluster already uses the id of one of etcd's leases. Imported keys
@@ -76,29 +71,5 @@ impl Comparison {
             "a client of the cluster has a lease with the id {id:x}, which etcd uses too. Nothing \
              was changed. Revoke it on one side: etcdctl lease revoke {id:x}"
         )
-    }
-
-    /// Returns the indexes in `content.records` of the keys that must still be written.
-    ///
-    /// These are the keys without an equal copy in the cluster, and some keys with a lease. Such a
-    /// key may be queued for a lock, so its copy counts only if it was created after valid copies
-    /// of all earlier keys with a lease.
-    pub(super) fn missing(&self, content: &Content) -> Vec<usize> {
-        let mut missing = Vec::new();
-        let mut last_created = Index(0);
-        let mut has_gap = false;
-        for (place, (copy, record)) in self.copies.iter().zip(&content.records).enumerate() {
-            match *copy {
-                Found::Equal { .. } if record.lease == 0 => {}
-                Found::Equal { created } if !has_gap && last_created < created => {
-                    last_created = created;
-                }
-                _ => {
-                    has_gap |= record.lease != 0;
-                    missing.push(place);
-                }
-            }
-        }
-        missing
     }
 }

@@ -5,7 +5,8 @@ use test_support::host;
 use tests::{Cluster, CommandOutput, unique};
 
 use crate::access::{DENIED, USERS, log_in, run, token};
-use crate::server::{Server, kvetcd};
+use crate::client::revision;
+use crate::server::{Server, all_keys, kvetcd};
 
 /// Starts a one-node cluster that was restored from an empty backup. A restore raises its revision
 /// above etcd's, which the import requires.
@@ -27,13 +28,12 @@ fn import(cluster: &Cluster, url: &str, args: &str) -> CommandOutput {
     CommandOutput::run(command, b"")
 }
 
-/// Returns the key, value and lease of all keys, in the order of their creation.
-fn listed(client: &crate::client::Client) -> Vec<[Value; 3]> {
+/// Returns the records of all keys, in the order of their creation.
+fn listed(client: &crate::client::Client) -> Vec<Value> {
     let all =
         json!({"key": " ", "range_end": "~", "sort_target": "CREATE", "sort_order": "ASCEND"});
     let records = client.call("kv/range", all).unwrap()["kvs"].take();
-    let fields = |record: &Value| ["key", "value", "lease"].map(|name| record[name].clone());
-    records.as_array().into_iter().flatten().map(fields).collect()
+    records.as_array().cloned().unwrap_or_default()
 }
 
 /// Puts the keys of three clients that queue for the lock `app/lock`. They have the leases 3, 2 and
@@ -46,8 +46,8 @@ fn queue_for_lock(etcd: &Server) {
 }
 
 #[test]
-fn an_import_keeps_the_key_order_and_users_can_use_only_the_leases_of_keys_they_may_access() {
-    if host::lacks("etcd", "an_import_keeps_the_key_order") {
+fn an_import_keeps_all_revisions_and_users_can_use_only_the_leases_of_keys_they_may_access() {
+    if host::lacks("etcd", "an_import_keeps_all_revisions") {
         return;
     }
     let cluster = restored();
@@ -70,6 +70,10 @@ fn an_import_keeps_the_key_order_and_users_can_use_only_the_leases_of_keys_they_
     let [admin, app] =
         ["admin", "app"].map(|user| log_in(&gateway, user, &token(&cluster, user)).unwrap());
     assert_eq!(listed(&admin), listed(&etcd));
+    let next = revision(&etcd.call("kv/range", json!({"key": "k"})).unwrap()) + 1;
+    let mut resumed = app.watch(json!({"key": "app/new", "start_revision": next}));
+    app.put("app/new", "v").unwrap();
+    assert_eq!(resumed.events().len(), 1);
     assert_eq!(app.call("lease/keepalive", json!({"ID": 3})).unwrap()["TTL"], 3600);
     for path in ["lease/revoke", "lease/timetolive"] {
         assert_eq!(app.call(path, json!({"ID": 4})).unwrap_err(), DENIED);
@@ -77,8 +81,8 @@ fn an_import_keeps_the_key_order_and_users_can_use_only_the_leases_of_keys_they_
 }
 
 #[test]
-fn a_repeated_import_keeps_etcds_creation_order_and_needs_the_merge_flag_if_other_keys_exist() {
-    if host::lacks("etcd", "a_repeated_import_keeps_etcds_creation_order") {
+fn a_repeated_import_keeps_etcds_revisions_and_needs_the_merge_flag_if_other_keys_exist() {
+    if host::lacks("etcd", "a_repeated_import_keeps_etcds_revisions") {
         return;
     }
     let cluster = restored();
@@ -102,7 +106,7 @@ fn a_repeated_import_keeps_etcds_creation_order_and_needs_the_merge_flag_if_othe
         assert_eq!(gateway.get(key).unwrap(), "ours");
     }
     import("--merge").expect_code(0);
-    assert_eq!(listed(&gateway)[1..], listed(&etcd));
+    assert_eq!(listed(&gateway)[..3], listed(&etcd));
 
     etcd.put("short", "").unwrap();
     etcd.put(&"long".repeat(20_000), "").unwrap();
@@ -111,8 +115,8 @@ fn a_repeated_import_keeps_etcds_creation_order_and_needs_the_merge_flag_if_othe
 }
 
 #[test]
-fn an_import_compacts_the_history_past_etcds_revision_and_a_repeat_writes_only_missing_keys() {
-    if host::lacks("etcd", "an_import_compacts_the_history_past_etcds_revision") {
+fn an_import_compacts_all_but_etcds_last_revision_and_a_repeat_writes_only_missing_keys() {
+    if host::lacks("etcd", "an_import_compacts_all_but_etcds_last_revision") {
         return;
     }
     let cluster = Cluster::start(1);
@@ -124,30 +128,77 @@ fn an_import_compacts_the_history_past_etcds_revision_and_a_repeat_writes_only_m
         gateway.put("own", "2").unwrap();
     }
     let import = || import(&cluster, &format!("http://{}", etcd.address), "--merge").expect_code(0);
-    let read_after_etcd = || gateway.call("kv/range", json!({"key": "own", "revision": 12}));
-    read_after_etcd().unwrap();
+    let read = |key, revision| gateway.call("kv/range", json!({"key": key, "revision": revision}));
+    read("own", 12).unwrap();
     import();
-    assert!(format!("{:?}", read_after_etcd()).contains("compacted"));
+    assert_eq!(read("a", 11).unwrap()["count"], 1);
+    for (key, revision) in [("a", 10), ("own", 11), ("a", 12)] {
+        assert!(format!("{:?}", read(key, revision)).contains("compacted"), "{key} at {revision}");
+    }
     run(&cluster, "kvcli delete a");
     import().expect_output(&["1 of 1 keys written"]);
 }
 
 #[test]
-fn after_an_import_the_leader_of_an_election_can_campaign_again_and_resign() {
+fn after_an_import_the_leader_of_an_election_can_proclaim_and_resign_as_before() {
     if host::lacks("etcd", "after_an_import_the_leader_of_an_election") {
         return;
     }
     let cluster = restored();
     let etcd = Server::etcd(&cluster);
     queue_for_lock(&etcd);
+    let name = "YXBwL2xvY2s="; // app/lock
+    let won = etcd.call("election/campaign", json!({"name": name, "lease": 3})).unwrap();
     import(&cluster, &format!("http://{}", etcd.address), "").expect_code(0);
 
     let gateway = Server::gateway(&cluster, "");
-    let name = "YXBwL2xvY2s="; // app/lock
-    let won = gateway.call("election/campaign", json!({"name": name, "lease": 3})).unwrap();
     assert_eq!(listed(&gateway), listed(&etcd));
+    gateway.call("election/proclaim", json!({"leader": won["leader"], "value": "v"})).unwrap();
     gateway.call("election/resign", json!({"leader": won["leader"]})).unwrap();
     assert_eq!(listed(&gateway), listed(&etcd)[1..]);
+}
+
+#[test]
+fn after_an_import_a_watch_from_after_etcds_last_revision_continues_and_an_earlier_one_does_not() {
+    if host::lacks("etcd", "after_an_import_a_watch_from_after_etcds_last_revision") {
+        return;
+    }
+    let cluster = restored();
+    let etcd = Server::etcd(&cluster);
+    for key in ["k1", "k2", "k1"] {
+        etcd.put(key, "old").unwrap();
+    }
+    let last = 4;
+    import(&cluster, &format!("http://{}", etcd.address), "").expect_code(0);
+
+    let gateway = Server::gateway(&cluster, "");
+    gateway.put("k1", "new").unwrap();
+    let then = all_keys(json!({"revision": last}));
+    let records = |client: &Server| client.call("kv/range", then.clone()).unwrap()["kvs"].take();
+    assert_eq!(records(&gateway), records(&etcd));
+    let first_response = |start: u64| {
+        let mut watch = gateway.watch(all_keys(json!({"start_revision": start})));
+        watch.next().unwrap()
+    };
+    for start in [last + 1, last + 100] {
+        let events = first_response(start)["events"].take();
+        assert_eq!(events, json!([{"kv": listed(&gateway)[0]}]));
+    }
+    assert!(first_response(last)["compact_revision"].is_number());
+}
+
+#[test]
+fn an_import_renews_each_lease_after_its_other_writes() {
+    if host::lacks("etcd", "an_import_renews_each_lease_after_its_other_writes") {
+        return;
+    }
+    let mut cluster = restored();
+    let etcd = Server::etcd(&cluster);
+    queue_for_lock(&etcd);
+    import(&cluster, &format!("http://{}", etcd.address), "").expect_code(0);
+    cluster.kill(0);
+    let renewals = "sed '1,/finish the import/d' | grep -c 'keep lease'";
+    run(&cluster, &format!("test $(kvnode dump n1 | {renewals}) = 3"));
 }
 
 /// The cluster's revision is too low, so even an import with valid credentials is refused. Its

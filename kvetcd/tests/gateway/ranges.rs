@@ -125,13 +125,17 @@ fn long_reads_of_a_transaction_see_its_earlier_writes_and_no_later_ones() {
 }
 
 #[test]
-fn the_present_revision_is_readable_after_a_compaction_beyond_it() {
+fn the_present_revision_is_readable_and_watchable_after_a_compaction_beyond_it() {
     let (cluster, gateway) = start("");
     let revision = cluster.clerk().put("k1", "v").unwrap().position.0;
     cluster.kvcli(["lease", "grant", "1h"]).expect_code(0);
     cluster.kvcli(["compact", "now"]).expect_code(0);
     let read = all_keys(json!({"revision": revision}));
     assert_eq!(range(&gateway, read.clone()).count, 1);
+    let listed = crate::client::revision(&gateway.call("kv/range", all_keys(json!({}))).unwrap());
     cluster.clerk().put("k2", "v").unwrap();
-    gateway.call("kv/range", read).unwrap_err();
+    assert_eq!(range(&gateway, read).count, 1);
+    for start in [listed, listed + 1] {
+        assert_eq!(gateway.watch(all_keys(json!({"start_revision": start}))).events().len(), 1);
+    }
 }

@@ -241,6 +241,9 @@ impl<W: Write> Printer<W> {
             snapshot::Record::Clocks(clocks) => {
                 self.line(format!("    {} earlier periods of the wall clock", clocks.periods.len()))
             }
+            snapshot::Record::Imported(revisions) => {
+                self.line(format!("    {}", imported(&revisions)))
+            }
             snapshot::Record::Change(_, change) => {
                 let old = change
                     .old
@@ -441,6 +444,10 @@ fn command(command: &Command<'_>) -> String {
     }
 }
 
+fn imported(revisions: &wire::ImportedRevisions) -> String {
+    format!("the import of revision {} at {}", revisions.first.0, revisions.position)
+}
+
 fn operation(op: &Op<'_>) -> String {
     match op {
         Op::Key { key, only_if, write } => key_write(key, *only_if, write),
@@ -492,6 +499,10 @@ fn operation(op: &Op<'_>) -> String {
         }
         Op::History(HistoryOp::SetBudget { bytes }) => format!("keep {bytes} bytes of history"),
         Op::History(HistoryOp::SetAge { age_ms }) => format!("keep {age_ms} ms of history"),
+        Op::Import(wire::ImportOp::Key { key, modified, .. }) => {
+            format!("import {} of revision {}", bytes(key), modified.0)
+        }
+        Op::Import(wire::ImportOp::Finish(revisions)) => format!("finish {}", imported(revisions)),
         Op::Txn { .. } => {
             let txn = op.decode_txn().unwrap_or_default();
             match txn.deleted_prefix() {

@@ -189,6 +189,7 @@ impl<'a> Access<'a> {
             Op::User(_) if self.is_setting_up(user) => Ok(()),
             Op::User(change) => need(user, Role::Admin, change.prefix()),
             Op::History(_) | Op::Lease(LeaseOp::Import { .. }) => need(user, Role::Admin, b""),
+            Op::Import(_) => need(user, Role::Admin, b""),
             Op::Txn { .. } => {
                 let empty = Txn::default();
                 let txn = op.txn().unwrap_or(&empty);

@@ -320,6 +320,10 @@ fn operation(op: &Op<'_>) -> Operation {
         Op::History(HistoryOp::Compact { position, .. }) => of("compact", position.to_string()),
         Op::History(HistoryOp::SetBudget { bytes }) => of("cluster history", bytes.to_string()),
         Op::History(HistoryOp::SetAge { age_ms }) => of("cluster history", format!("{age_ms}ms")),
+        Op::Import(wire::ImportOp::Key { key, .. }) => of_key("import", key),
+        Op::Import(wire::ImportOp::Finish(revisions)) => {
+            of("import finish", format!("revision {}", revisions.first.0))
+        }
         Op::Txn { .. } => Operation { name: "txn", ..Operation::default() },
     }
 }

@@ -32,7 +32,7 @@ use itertools::Itertools as _;
 use queue::Queue;
 use raft::Index;
 use wire::snapshot::{Dated, SavedHistory, SavedRetention};
-use wire::{ChangeKind, ClockNote, HistoryBudget, HistoryLimit, HistoryStatus};
+use wire::{ChangeKind, ClockNote, HistoryBudget, HistoryLimit, HistoryStatus, ImportedRevisions};
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
@@ -68,6 +68,9 @@ pub(crate) struct History {
     index: KeyIndex,
     /// The jumps of the wall clock. They are replicated even if the changes are not.
     pub(crate) clocks: ClockRecord,
+    /// The revisions of an imported store from which its readers can go on. They are replicated
+    /// even if the changes are not.
+    pub(super) imported: Option<ImportedRevisions>,
     /// The wall time of the entry that is being applied.
     entry_wall_ms: u64,
     pub(super) bounds: Bounds,
@@ -87,6 +90,7 @@ impl Default for History {
             older: Branch::of_prefix(b"", None),
             index: KeyIndex::default(),
             clocks: ClockRecord::default(),
+            imported: None,
             entry_wall_ms: 0,
             bounds: Bounds::default(),
         }
@@ -114,7 +118,8 @@ impl History {
         self.head.budget != Some(0)
     }
 
-    /// Returns the log position of the last change of any key.
+    /// Returns the log position of the last change of any key, or a later one if the history has
+    /// begun anew since then.
     pub(crate) fn revision(&self) -> Index {
         self.head.revision
     }
@@ -160,7 +165,11 @@ impl History {
         let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
         let changes = self.is_replicated().then_some(self.index.digest);
         let all = head.chain(age_ms).chain(numbers).chain(changes).chain(self.clocks.digest());
-        all.fold(0, |sum, number| mix(sum ^ number))
+        let imported = self.imported.into_iter().flat_map(|imported| {
+            let ImportedRevisions { first, last, position, has_other_keys } = imported;
+            [first.0, last.0, position.0, has_other_keys.into()]
+        });
+        all.chain(imported).fold(0, |sum, number| mix(sum ^ number))
     }
 
     pub(crate) fn status(&self, wall_ms: u64) -> HistoryStatus {
@@ -253,13 +262,22 @@ impl History {
         self.head.budget = Some(bytes);
     }
 
-    /// Refuses future reads of the past before the log index `position`, and marks the changes up
-    /// to the index `last` for `trim` to drop. Fails if the history is already compacted that far.
-    pub(super) fn compact(&mut self, position: Index, last: Index) -> Result<(), Gone> {
-        if position <= self.head.compacted {
-            return Err(Gone(self.head.compacted));
+    /// Like `compact`, but a client that reads the keys before or after it can watch on from the
+    /// revision that it was told.
+    pub(super) fn compact_to_last_change(&mut self, position: Index, last: Index) {
+        // The positions after the last change all show the present keys, so they reveal nothing.
+        let revision = self.revision();
+        self.compact(position.min(revision), last.min(revision));
+        if revision <= last {
+            // A watch from the revision itself would need that revision's changes.
+            self.head.revision = revision.max(self.head.compacted).next();
         }
-        self.head.compacted = position;
+    }
+
+    /// Refuses future reads of the past before the log index `position`, and marks the changes up
+    /// to the index `last` for `trim` to drop.
+    pub(super) fn compact(&mut self, position: Index, last: Index) {
+        self.head.compacted = self.head.compacted.max(position);
         let mut wall_ms = self.last_where(KeyRange::ALL, |at| at.position <= last).wall_ms;
         if self.revision() <= last {
             // No time needs to stay in order, so a clock that was ahead can be forgotten.
@@ -268,7 +286,6 @@ impl History {
             self.clocks.forget_after(self.entry_wall_ms);
         }
         self.retention.start = Dated { position: last.max(self.retention.start.position), wall_ms };
-        Ok(())
     }
 
     // Adding and dropping changes.

@@ -3,6 +3,7 @@
 
 mod effect; // what each write does to its key
 pub(crate) mod growth; // what a write adds to the memory
+mod import; // keys from another store, with their revisions
 pub(crate) mod past; // reads at any position
 mod removal; // removing many keys in slices
 mod txn; // transactions
@@ -50,6 +51,9 @@ pub(crate) struct Keyspace {
     /// Whether the history keeps the time that the lease of a replaced record had left, as it does
     /// from level 7 on. It is set at the start of each entry.
     pub(super) keeps_time_left: bool,
+    /// Whether a compaction stops at the last change of a key, as it does from level 7 on. It is
+    /// set at the start of each entry.
+    pub(super) compacts_to_last_change: bool,
     /// The number of keys that the entry's command has deleted so far.
     deleted: u64,
     /// The deletions of keys, leases or old changes that the log entry being applied has yet to
@@ -109,6 +113,7 @@ impl Keyspace {
             Op::Lease(op) => self.change_lease(index, time_ms, op),
             Op::Lock(op) => self.change_lock(index, time_ms, op),
             Op::History(op) => self.change_history(op),
+            Op::Import(op) => self.import(op).unwrap_or_else(Into::into),
             Op::User(_) => unreachable!("users are not keys"),
         };
         Written { outcome, position: index }
@@ -404,7 +409,8 @@ impl Keyspace {
     pub(crate) fn bounded(mut self, position: Index, bounds: Bounds) -> Keyspace {
         self.views.set_saved_bytes_max(bounds.view_bytes_max);
         if !self.history.is_replicated() {
-            self.history.begin_after(position);
+            // No key has changed since the revision, so a watch can go on from there.
+            self.history.begin_after(position.min(self.history.revision()));
         }
         self.history.bounds = bounds;
         self

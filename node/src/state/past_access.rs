@@ -27,6 +27,7 @@ impl VisibleFrom {
         position: Index,
     ) -> Result<(), Gone> {
         let VisibleFrom(first) = self;
+        let position = keyspace.meant_by(position);
         if first <= position || keyspace.is_unchanged_between(range, position, first) {
             Ok(())
         } else {

@@ -274,6 +274,10 @@ impl Loading {
                 history.restore_clocks(clocks);
                 Ok(())
             }
+            (Record::Imported(imported), Some(_)) => {
+                history.imported = Some(imported);
+                Ok(())
+            }
             (Record::Key(lease, saved), _) => self.add_key(&saved, lease),
             _ => Err(SnapshotContentError::Order),
         }

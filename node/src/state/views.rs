@@ -11,7 +11,7 @@
 //!
 //! Each value has the position of its last write. A value written after the view was opened, with
 //! no old value saved, is a new key, which the view skips. So even a million new keys cost no
-//! memory.
+//! memory. Only an imported key, whose position is older than its write, needs a saved marker.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -209,7 +209,22 @@ impl Views {
     /// is changed or removed.
     pub(crate) fn before_write(&mut self, key: &[u8], value: Slot<&[u8]>) {
         // A key written after the view was opened is saved already, or did not exist then.
-        let is_needed = |view: &View| value.modified <= view.position && view.is_ahead(key);
+        self.save(key, value, |view| value.modified <= view.position);
+    }
+
+    /// Makes the open views skip a key that was just written, even if its record gets an older
+    /// position. Views that have saved an earlier value of the key still show that.
+    pub(crate) fn hide(&mut self, key: &[u8], written: Slot<&[u8]>) {
+        self.save(key, written.with(&[]), |_| true);
+    }
+
+    /// Saves a value for the views that it `concerns`, unless they have read its key, or have saved
+    /// a value for it.
+    #[inline]
+    fn save(&mut self, key: &[u8], value: Slot<&[u8]>, concerns: impl Fn(&View) -> bool) {
+        let is_needed = |view: &View| {
+            concerns(view) && view.is_ahead(key) && !view.saved.contains(&Key::from(key))
+        };
         if !self.open.values().any(is_needed) {
             return;
         }

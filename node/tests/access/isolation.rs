@@ -548,6 +548,23 @@ fn only_an_admin_may_import_a_lease_and_only_the_writers_of_its_keys_may_use_it(
 }
 
 #[test]
+fn only_an_admin_of_all_keys_may_choose_the_revisions_of_a_key() {
+    let mut world = World::of_two_users();
+    let created = raft::Index(1);
+    let key = wire::ImportOp::Key {
+        key: b"b",
+        value: b"",
+        lease: None,
+        created,
+        modified: created,
+        writes: 1,
+    };
+    assert_eq!(Op::Import(key).decoded().level(), wire::LEVEL_0_5);
+    assert!(is_denied(&world.answer(OTHER, Op::Import(key))));
+    assert!(matches!(world.done(ADMIN, Op::Import(key)).outcome, WriteOutcome::Stored { .. }));
+}
+
+#[test]
 fn an_imported_lease_with_another_users_key_can_be_renewed_but_not_revoked_even_in_a_race() {
     let mut world = World::of_two_users();
     let lease = LeaseId(std::num::NonZeroU64::MAX);

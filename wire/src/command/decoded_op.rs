@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    LEVEL_0_4, LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op, RejectedReason, Step, Txn, Write,
+    LEVEL_0_4, LEVEL_0_5, LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op, RejectedReason, Step,
+    Txn, Write,
 };
 
 /// An operation whose transaction, if it has one, is decoded.
@@ -56,6 +57,11 @@ impl<'a> DecodedOp<'a> {
         if let Op::Key { key, write, .. } = self.op {
             return visit(key, write);
         }
+        if let Op::Import(import) = self.op
+            && let Some((key, write)) = import.put()
+        {
+            return visit(key, write);
+        }
         for step in self.txn.iter().flat_map(Txn::all_steps) {
             if let Step::Write { key, write } = *step {
                 visit(key, write);
@@ -65,8 +71,11 @@ impl<'a> DecodedOp<'a> {
 
     /// Returns the lowest feature level at which a cluster may use the operation.
     pub fn level(&self) -> u16 {
-        let mut level =
-            if let Op::Lease(LeaseOp::Import { .. }) = self.op { LEVEL_0_4 } else { LEVEL_MIN };
+        let mut level = match self.op {
+            Op::Import(_) => LEVEL_0_5,
+            Op::Lease(LeaseOp::Import { .. }) => LEVEL_0_4,
+            _ => LEVEL_MIN,
+        };
         self.for_each_write(|_, write| level = write.traits().level.max(level));
         level
     }

@@ -48,6 +48,7 @@ fn name(frame: Frame<'_>) -> String {
                         Op::Lock(op) => variant(&op),
                         Op::User(op) => variant(&op),
                         Op::History(op) => variant(&op),
+                        Op::Import(op) => variant(&op),
                         Op::Txn { .. } => String::new(),
                     };
                     format!("Write {} {inner}", variant(&op))

@@ -466,6 +466,7 @@ fn check_write(
     };
     let changed = match (op, written.outcome) {
         (wire::Op::History(_), _) => false,
+        (wire::Op::Import(_), _) => unreachable!("no simulated client imports keys"),
         (wire::Op::Lease(_) | wire::Op::Lock(_) | wire::Op::User(_), outcome) => {
             matches!(outcome, WriteOutcome::Done | WriteOutcome::Waiting)
         }

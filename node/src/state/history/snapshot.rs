@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use wire::ImportedRevisions;
 use wire::snapshot::{
     SavedBranch, SavedChange, SavedClocks, SavedHistory, SavedOldValue, SavedRetention,
 };
@@ -20,6 +21,7 @@ use crate::state::map::slot::Slot;
 pub(crate) struct HistoryEncoder {
     head: Option<SavedHistory>,
     clocks: Option<SavedClocks>,
+    imported: Option<ImportedRevisions>,
     retention: Option<SavedRetention>,
     current: Queue,
     /// A stack of the branches that remain to be encoded, each with its depth.
@@ -35,7 +37,12 @@ pub(crate) struct HistoryEncoder {
 impl HistoryEncoder {
     pub(crate) fn begin(history: &History) -> HistoryEncoder {
         let clocks = history.clocks.saved().cloned();
-        let head = HistoryEncoder { head: Some(history.head), clocks, ..HistoryEncoder::default() };
+        let head = HistoryEncoder {
+            head: Some(history.head),
+            clocks,
+            imported: history.imported,
+            ..HistoryEncoder::default()
+        };
         if !history.is_replicated() {
             return head;
         }
@@ -61,6 +68,9 @@ impl HistoryEncoder {
         }
         if let Some(clocks) = self.clocks.take() {
             clocks.encode(out);
+        }
+        if let Some(imported) = self.imported.take() {
+            imported.encode(out);
         }
         if let Some(retention) = self.retention.take() {
             retention.encode(out);

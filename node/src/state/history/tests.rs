@@ -4,9 +4,9 @@
 use raft::{EntryHeader, EntryKind, Term};
 use wire::limits::ENDED_PER_ENTRY_MAX;
 use wire::{
-    Command, Compare, EventsRead, HistoryOp, KeyRecord, LeaseId, LeaseOp, NewLease, Op, Operand,
-    OwnedOp, RangeRead, Relation, SessionId, Step, Txn, Write, WriteError, WriteId, WriteOutcome,
-    Written,
+    Command, Compare, EventsRead, HistoryOp, ImportOp, KeyRecord, LeaseId, LeaseOp, NewLease, Op,
+    Operand, OwnedOp, RangeRead, Relation, SessionId, Step, Txn, Write, WriteError, WriteId,
+    WriteOutcome, Written,
 };
 
 use super::*;
@@ -794,4 +794,137 @@ fn the_jumps_of_the_clock_are_in_snapshots_whatever_the_budget_but_in_no_backup(
     }
     let content = log.snapshot_content(StateEncoder::begin_backup);
     assert_eq!(log.loaded(&content).history().clocks.error_ms(1_000), 0);
+}
+
+/// The last revision of the store that the tests import.
+const SOURCE: Index = Index(5);
+
+impl Log {
+    /// Returns a log at level 7 whose positions are above `SOURCE`.
+    fn at_level_7() -> Log {
+        let mut log = Log::new(64 << 20);
+        log.state.level.level = wire::LEVEL_0_5;
+        while log.last() < Index(20) {
+            log.apply(&Command::Expire);
+        }
+        log
+    }
+
+    fn import(&mut self, key: &str) -> Index {
+        let key = key.as_bytes();
+        let (created, modified) = (Index(2), Index(4));
+        let op = ImportOp::Key { key, value: b"theirs", lease: None, created, modified, writes: 3 };
+        self.write(Op::Import(op)).position
+    }
+
+    fn finish_import(&mut self, has_other_keys: bool) {
+        let last = SOURCE.next();
+        let position = self.last();
+        let revisions = ImportedRevisions { first: SOURCE, last, position, has_other_keys };
+        assert_eq!(self.write(Op::Import(ImportOp::Finish(revisions))).outcome, WriteOutcome::Done);
+    }
+
+    fn change_count(&self, since: Index) -> Option<usize> {
+        self.changes(since, PLENTY).ok().map(|(_, changes)| changes.len())
+    }
+}
+
+#[test]
+fn an_imported_key_keeps_its_revisions_and_later_writes_count_on_from_them() {
+    let mut log = Log::at_level_7();
+    let revisions = |log: &Log| log.state.get(b"k").map(|k| (k.created.0, k.modified.0, k.writes));
+    log.put("k", "ours");
+    log.import("k");
+    assert_eq!(revisions(&log), Some((2, 4, 3)));
+    let position = log.put("k", "new");
+    assert_eq!(revisions(&log), Some((2, position.0, 4)));
+}
+
+#[test]
+fn an_import_of_a_revision_that_is_not_below_its_own_position_changes_nothing() {
+    let mut log = Log::at_level_7();
+    let modified = log.last().next();
+    let op =
+        ImportOp::Key { key: b"k", value: b"", lease: None, created: SOURCE, modified, writes: 1 };
+    assert_eq!(log.write(Op::Import(op)).outcome, WriteError::NoSuchPosition.into());
+    assert_eq!(log.state.get(b"k"), None);
+}
+
+#[test]
+fn readers_of_an_imported_store_go_on_from_its_last_revision_and_all_others_must_read_again() {
+    let mut log = Log::at_level_7();
+    let before = log.last();
+    log.import("a");
+    log.import("b");
+    assert_eq!([SOURCE, before].map(|since| log.change_count(since)), [None; 2]);
+    log.finish_import(false);
+    log.write(Op::delete(b"a"));
+    let content = log.snapshot_content(StateEncoder::begin);
+    for log in [log.loaded(&content), log] {
+        let counts = [4, 5, 6, 7, before.0].map(|since| log.change_count(Index(since)));
+        assert_eq!(counts, [None, Some(1), Some(1), None, None]);
+        assert_eq!(log.count("", SOURCE), Ok(2));
+    }
+}
+
+#[test]
+fn readers_of_an_imported_store_must_read_again_if_their_range_has_other_keys() {
+    let mut log = Log::at_level_7();
+    log.put("ours", "v");
+    log.import("theirs");
+    log.finish_import(true);
+    assert_eq!(log.count("theirs", SOURCE), Ok(1));
+    assert_eq!(log.change_count(SOURCE), None);
+}
+
+#[test]
+fn a_watch_that_is_far_behind_does_not_miss_an_imported_key() {
+    let mut log = Log::at_level_7();
+    let since = log.import("imported").prev();
+    log.fill("k", 2 * FEW_CHANGES);
+    let read = EventsRead::watch(RangeRead::key("imported"), since, 0);
+    let page = log.state.keyspace.events(&read, log.now(), &mut { PLENTY }).unwrap();
+    assert_eq!(page.events.len(), 1);
+}
+
+#[test]
+fn a_snapshot_that_is_under_way_has_none_of_the_keys_that_are_imported_meanwhile() {
+    let mut log = Log::at_level_7();
+    log.put("replaced", "ours");
+    let expected = log.snapshot_content(StateEncoder::begin);
+    let mut encoder = StateEncoder::begin(&mut log.state);
+    for key in ["new", "replaced", "rewritten"].repeat(2) {
+        log.import(key);
+    }
+    log.put("rewritten", "again");
+    let mut content = Vec::new();
+    while encoder.slice(&mut log.state, 500, &mut content) == SliceStatus::More {}
+    assert_eq!(content, expected);
+}
+
+#[test]
+fn from_level_7_a_watch_goes_on_from_a_revision_that_was_read_just_before_or_after_a_compaction() {
+    for level in [wire::LEVEL_0_4, wire::LEVEL_0_5] {
+        let mut log = Log::at_level_7();
+        log.state.level.level = level;
+        log.put("k", "secret");
+        let before = log.put("k", "v");
+        log.apply(&Command::Expire);
+        log.write(Op::History(HistoryOp::Compact { position: log.last().0, keep_changes: false }));
+        let after = log.history().revision();
+        log.put("k", "new");
+        let counts = [before, after.prev(), after].map(|since| log.change_count(since));
+        assert_eq!(counts, [(level == wire::LEVEL_0_5).then_some(1); 3]);
+        assert_eq!(log.change_count(before.prev()), None);
+    }
+}
+
+#[test]
+fn a_restarted_node_without_a_saved_history_serves_a_watch_from_the_current_revision() {
+    let mut log = Log::at_level_7();
+    log.write(Op::History(HistoryOp::SetBudget { bytes: 0 }));
+    let revision = log.put("k", "v");
+    log.apply(&Command::Expire);
+    let content = log.snapshot_content(StateEncoder::begin);
+    assert_eq!(log.loaded(&content).change_count(revision), Some(0));
 }

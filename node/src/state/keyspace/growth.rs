@@ -57,6 +57,7 @@ impl Keyspace {
         });
         let kind = match *op.op() {
             Op::Key { key, write, .. } => self.growth_kind(&[&Step::Write { key, write }]),
+            Op::Import(_) => GrowthKind::Content,
             _ if let Some(txn) = op.txn() => self.growth_kind(&self.chosen_steps(txn)),
             _ => GrowthKind::Overhead,
         };

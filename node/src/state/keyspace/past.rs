@@ -156,6 +156,7 @@ impl Keyspace {
         position: Index,
         allowance: &mut Allowance,
     ) -> Result<RangePage, Gone> {
+        let position = self.resolve(KeyRange::of(read), position, allowance)?;
         let oldest = self.oldest_readable(KeyRange::of(read));
         if position < oldest {
             return Err(Gone(oldest));
@@ -340,20 +341,22 @@ impl Keyspace {
     ) -> Result<EventsPage, Gone> {
         let range = KeyRange::of_events(read);
         let oldest = self.oldest(range);
-        let mut since = read.since.unwrap_or(oldest);
+        let mut since = self.resolve(range, read.since.unwrap_or(oldest), allowance)?;
         if since < oldest {
             return Err(Gone(oldest));
         }
-        if self.history.is_far_back(since) {
+        // The change that a compaction has kept may be an imported key, whose record hides it.
+        let asks_records =
+            |since| self.history.compacted() <= since && self.history.is_far_back(since);
+        if asks_records(since) {
             since = self.unchanged_until(range, since);
             self.count_search(range, since);
         }
         let cursor = read.cursor.unwrap_or(0);
-        let changes =
-            match self.history.is_far_back(since).then(|| self.changes_by_key(range, since)) {
-                Some(Some(few)) => Either::Left(few.into_iter().filter(|one| cursor < one.offset)),
-                _ => Either::Right(self.history.after(range, since, cursor)),
-            };
+        let changes = match asks_records(since).then(|| self.changes_by_key(range, since)) {
+            Some(Some(few)) => Either::Left(few.into_iter().filter(|one| cursor < one.offset)),
+            _ => Either::Right(self.history.after(range, since, cursor)),
+        };
         let revision = self.history.revision().min(now.position);
         let mut page =
             EventsPage { position: now.position, revision, oldest, ..EventsPage::default() };

@@ -6,7 +6,6 @@ use wire::limits::ENDED_PER_ENTRY_MAX;
 use wire::{ChangeKind, HistoryOp, LeaseId, WriteError, WriteOutcome, Written};
 
 use super::Keyspace;
-use crate::state::history::Gone;
 use crate::state::history::change::Moment;
 use crate::state::leases::Expired;
 use crate::state::map::key::{Key, KeyRange};
@@ -97,8 +96,13 @@ impl Keyspace {
             HistoryOp::Compact { position, keep_changes } => {
                 self.planned_reads.clear();
                 let last = Index(position.saturating_sub(keep_changes.into()));
-                if let Err(Gone(oldest)) = self.history.compact(Index(position), last) {
+                let oldest = self.history.compacted();
+                if Index(position) <= oldest {
                     return WriteError::PositionGone { oldest }.into();
+                } else if self.compacts_to_last_change {
+                    self.history.compact_to_last_change(Index(position), last);
+                } else {
+                    self.history.compact(Index(position), last);
                 }
             }
             HistoryOp::SetBudget { bytes } => self.history.set_budget(bytes, self.now.position),
