@@ -19,23 +19,25 @@ use crate::limits::{BLOCK_LEN, PAGE_LEN_MAX, READ_LEN_MAX};
 pub(crate) struct DirectWriter {
     /// The file, opened again for direct writes. `None`: the system does not support them.
     direct: Option<File>,
-    buffer: WriteBuffer,
 }
 
 impl DirectWriter {
-    pub(crate) fn new(file: &File, buffer: WriteBuffer) -> DirectWriter {
-        DirectWriter { direct: reopen(file, OpenOptions::new().write(true)), buffer }
-    }
-
-    pub(crate) fn into_buffer(self) -> WriteBuffer {
-        self.buffer
+    pub(crate) fn new(file: &File) -> DirectWriter {
+        DirectWriter { direct: reopen(file, OpenOptions::new().write(true)) }
     }
 
     /// Writes the parts at the block-aligned offset `start`, padded with zeros to a whole block.
-    pub(crate) fn write(&mut self, file: &File, start: u64, parts: &[&[u8]]) -> io::Result<()> {
+    /// They are gathered in `buffer`.
+    pub(crate) fn write(
+        &mut self,
+        file: &File,
+        buffer: &mut WriteBuffer,
+        start: u64,
+        parts: &[&[u8]],
+    ) -> io::Result<()> {
         assert!(start.is_multiple_of(BLOCK_LEN as u64), "a write within a block, at {start}");
-        self.buffer.fill(parts)?;
-        let blocks = self.buffer.blocks();
+        buffer.fill(parts)?;
+        let blocks = buffer.blocks();
         match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
             // The disk has not failed: it needs longer blocks, or the file system refuses direct
             // writes only now.
@@ -127,11 +129,12 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         let mut expected = vec![0xee; 1 << 20];
         file.write_all_at(&expected, 0).unwrap();
-        let mut writer = DirectWriter::new(&file, WriteBuffer::default());
+        let mut writer = DirectWriter::new(&file);
+        let mut buffer = WriteBuffer::default();
         let mut offset = 0;
         for number in 1..=100 {
             match number % 20 {
-                0 => writer = DirectWriter::new(&file, writer.into_buffer()),
+                0 => writer = DirectWriter::new(&file),
                 15 => writer = DirectWriter::default(), // without support
                 _ => {}
             }
@@ -139,7 +142,9 @@ mod tests {
                 vec![0; rng.choice([8, 400, BLOCK_LEN, BLOCK_LEN + 8, 10_000]).unwrap()];
             rng.fill(&mut bytes);
             let was_direct = writer.direct.is_some();
-            writer.write(&file, offset as u64, &[&bytes[..3], &[], &bytes[3..]]).unwrap();
+            writer
+                .write(&file, &mut buffer, offset as u64, &[&bytes[..3], &[], &bytes[3..]])
+                .unwrap();
             assert_eq!(writer.direct.is_some(), was_direct, "write {number} was not aligned");
 
             let end = offset + bytes.len();

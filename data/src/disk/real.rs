@@ -49,8 +49,8 @@ struct Shared {
     last_sync_us: Cell<u64>,
     /// The time until which `write_behind` does nothing, because its last call blocked.
     congested_until: Cell<Option<Instant>>,
-    /// The write buffer of the last closed segment, kept for reuse by the next one.
-    free_buffer: RefCell<WriteBuffer>,
+    /// The buffer for the direct writes to all files.
+    write_buffer: RefCell<WriteBuffer>,
     on_read: RefCell<Option<Weak<dyn Fn()>>>,
 }
 
@@ -276,18 +276,6 @@ impl RealFile {
         }
         Ok(read)
     }
-
-    fn new_writer(&self) -> DirectWriter {
-        DirectWriter::new(&self.file, self.shared.free_buffer.take())
-    }
-}
-
-impl Drop for RealFile {
-    fn drop(&mut self) {
-        if let Some(writer) = self.direct.take() {
-            self.shared.free_buffer.replace(writer.into_buffer());
-        }
-    }
 }
 
 impl File for RealFile {
@@ -315,8 +303,10 @@ impl File for RealFile {
     fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let len = parts.iter().map(|part| part.len()).sum::<usize>().next_multiple_of(BLOCK_LEN);
         let mut direct = self.direct.borrow_mut();
-        let writer = direct.get_or_insert_with(|| self.new_writer());
-        self.shared.timed(DiskCall::Write, len, || writer.write(&self.file, offset, parts))?;
+        let writer = direct.get_or_insert_with(|| DirectWriter::new(&self.file));
+        let buffer = &mut self.shared.write_buffer.borrow_mut();
+        self.shared
+            .timed(DiskCall::Write, len, || writer.write(&self.file, buffer, offset, parts))?;
         self.write_us.update(|us| us + self.shared.last_call_us.get());
         Ok(())
     }
@@ -382,11 +372,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = RealDisk::open(dir.path()).unwrap();
         disk.create("first").unwrap().write_tail(0, &[b"old bytes"]).unwrap();
-        assert!(disk.shared.free_buffer.borrow().blocks().starts_with(b"old bytes"));
+        assert!(disk.shared.write_buffer.borrow().blocks().starts_with(b"old bytes"));
 
         let next = disk.create("next").unwrap();
         next.write_tail(0, &[b"new"]).unwrap();
-        assert!(disk.shared.free_buffer.borrow().blocks().is_empty());
         assert!(fs::read(dir.path().join("next")).unwrap().starts_with(b"new\0\0\0"));
     }
 
