@@ -259,7 +259,15 @@ pub(crate) const HISTORY_BYTES_ON_FULL_DISK: u64 = 256 << 10;
 
 /// The key history may take at most a member's memory divided by this number. It needs as much
 /// again while a snapshot is written or received.
-pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
+const HISTORY_MEMORY_PARTS: u64 = 8;
+
+/// Returns the size of key history that a node with this memory can afford. The smallest nodes
+/// afford only half of the usual share, because their fixed costs take so much.
+pub(crate) fn history_bytes(memory_bytes: u64) -> u64 {
+    let least = MEMORY_BYTES_MIN / HISTORY_MEMORY_PARTS / 2;
+    let of_small = least + memory_bytes.saturating_sub(MEMORY_BYTES_MIN) / 4;
+    of_small.min(memory_bytes / HISTORY_MEMORY_PARTS)
+}
 
 /// Returns how many bytes of its log a starting node may keep in memory until it has applied them,
 /// given the node's memory (`None` if unknown).
@@ -267,7 +275,7 @@ pub(crate) const HISTORY_MEMORY_PARTS: u64 = 8;
 /// This borrows the memory that is set aside for a second copy of the key history, which is only
 /// needed while a snapshot is written. The log after a snapshot is rarely longer than that.
 pub fn replay_bytes(memory_bytes: Option<u64>) -> u64 {
-    let share = |bytes: u64| (bytes / HISTORY_MEMORY_PARTS).min(HISTORY_BYTES_DEFAULT as u64);
+    let share = |bytes: u64| history_bytes(bytes).min(HISTORY_BYTES_DEFAULT as u64);
     memory_bytes.map_or(data::limits::REPLAY_BYTES_DEFAULT, share)
 }
 

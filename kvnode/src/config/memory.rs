@@ -13,6 +13,9 @@ use crate::exit::{Exit, Failure};
 /// log entries and fragmentation.
 const PARTS: u64 = 4;
 
+/// The memory below which a node cannot afford the holes that long values leave in its heap.
+const SMALL_MEMORY_BYTES: u64 = 2 * MEMORY_BYTES_MIN;
+
 /// The memory limits of a node. Each is `None` if it cannot be determined.
 pub(crate) struct Limits {
     /// The limit for the memory of all keys and values together.
@@ -36,6 +39,9 @@ pub(crate) fn bounds(given: Option<u64>) -> Result<Limits, Failure> {
             ByteSize(MEMORY_BYTES_MIN),
             ByteSize(limit)
         )));
+    }
+    if limit < SMALL_MEMORY_BYTES {
+        map_long_allocations();
     }
     let (max, why) = match given {
         Some(max) => (max, "as --max-data-bytes says"),
@@ -93,6 +99,17 @@ impl Releaser {
             self.clients_peak_bytes = recent_bytes;
             trim_heap();
         }
+    }
+}
+
+/// Makes the allocator map each long allocation by itself. That costs page faults, but the memory
+/// returns to the system when it is freed.
+fn map_long_allocations() {
+    #[cfg(target_env = "gnu")]
+    #[expect(unsafe_code, reason = "no safe interface has `mallopt`")]
+    // SAFETY: it takes no pointer, and locks the allocator.
+    unsafe {
+        nix::libc::mallopt(nix::libc::M_MMAP_THRESHOLD, 128 << 10);
     }
 }
 

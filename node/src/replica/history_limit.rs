@@ -10,7 +10,7 @@ use wire::{Command, HistoryBudget};
 
 use super::Replica;
 use crate::event::Event;
-use crate::limits::{FILES_MEASURED_EVERY_US, HISTORY_BYTES_ON_FULL_DISK, HISTORY_MEMORY_PARTS};
+use crate::limits::{FILES_MEASURED_EVERY_US, HISTORY_BYTES_ON_FULL_DISK, history_bytes};
 use crate::state::State;
 
 /// The measurements and progress with which a node adapts the size limit of the key history to the
@@ -76,7 +76,7 @@ impl Replica {
     }
 
     fn own_memory_budget(&self) -> u32 {
-        HistoryBudget::clamp(self.config.memory_bytes.unwrap_or(u64::MAX) / HISTORY_MEMORY_PARTS)
+        HistoryBudget::clamp(history_bytes(self.config.memory_bytes.unwrap_or(u64::MAX)))
     }
 
     /// Returns the size of key history that the memory of the smallest member allows. A member that

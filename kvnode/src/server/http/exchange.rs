@@ -342,6 +342,8 @@ impl Exchange {
             self.respond(&Response::new("200 OK", page.lines).with(&page.fields), out);
         } else if self.is_chunked {
             if self.begin(&page.fields, out) {
+                // Otherwise the few bytes after a long page would double the buffer.
+                out.reserve(page.lines.len() + response::CHUNK_FRAMING_LEN);
                 response::part(self.is_chunked, out, |out| out.append(&mut page.lines));
                 self.continue_with(rest, out);
             }

@@ -1,11 +1,15 @@
 //! Keys, changes, leases and locks as JSON, with the fields that `kvcli -o jsonl` prints.
 
 use documents::text_or_base64;
+use node::limits::PAGE_BYTES_MAX;
 use raft::Index;
 use serde::Serialize;
 use wire::{
     Change, ChangeKind, Holder, KeyEvent, KeyRecord, LeaseId, LeaseStatus, LockClaim, User,
 };
+
+/// Enough bytes for the fields that follow the value in a line.
+const OTHER_FIELDS_LEN: usize = 1 << 10;
 
 /// A JSON object that is being written. Its fields keep their order.
 struct Line<'a> {
@@ -35,7 +39,15 @@ impl<'a> Line<'a> {
 
     fn bytes(self, name: &str, bytes: &[u8]) -> Self {
         match text_or_base64(bytes) {
-            (Some(text), _) => self.field(name, text),
+            (Some(text), _) => {
+                // Escapes can make a text six times as long, and doubling the buffer could waste as
+                // much again.
+                if PAGE_BYTES_MAX < text.len() {
+                    let escapes = text.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
+                    self.out.reserve_exact(text.len() + 5 * escapes.count() + OTHER_FIELDS_LEN);
+                }
+                self.field(name, text)
+            }
             (_, base64) => self.field(&format!("{name}_b64"), base64),
         }
     }

@@ -127,6 +127,9 @@ pub(crate) fn begin(fields: &str, is_chunked: bool, closes: bool, out: &mut Vec<
     );
 }
 
+/// Enough bytes for what surrounds a chunk, and for the end of the response.
+pub(crate) const CHUNK_FRAMING_LEN: usize = 32;
+
 /// Appends what `write` produces as one chunk of the body. An empty chunk is left out, because it
 /// would end the response.
 pub(crate) fn part(is_chunked: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
