@@ -812,7 +812,8 @@ impl Log {
 
     fn import(&mut self, key: &str) -> Index {
         let key = key.as_bytes();
-        let (created, modified) = (Index(2), Index(4));
+        let created = Index(2);
+        let modified = Index(4);
         let op = ImportOp::Key { key, value: b"theirs", lease: None, created, modified, writes: 3 };
         self.write(Op::Import(op)).position
     }
