@@ -96,7 +96,9 @@ fn users_added_to_a_running_cluster_can_do_only_what_their_roles_allow() {
         (&["cluster", "pin-level", "none"], "app may not administer all keys"),
     ] {
         let ran = as_app(args).expect_code(5);
-        assert!(ran.stderr.contains(word) && ran.stdout.is_empty(), "{ran}");
+        let is_broken_off_dump = args == ["dump"] && ran.stdout.starts_with(b"{\"error\":");
+        assert!(ran.stderr.contains(word), "{ran}");
+        assert!(ran.stdout.is_empty() || is_broken_off_dump, "{ran}");
     }
     let token_option = format!("--token-file={}", app.display());
     let reads_other = cluster
@@ -108,7 +110,8 @@ fn users_added_to_a_running_cluster_can_do_only_what_their_roles_allow() {
         let mut socket = TcpStream::connect(cluster.http_addr(0)).expect("it listens");
         write!(
             socket,
-            "GET /kv/{key} HTTP/1.1\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
+            "GET /kv/{key} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n\
+             Connection: close\r\n\r\n"
         )
         .expect("it reads");
         let mut response = String::new();

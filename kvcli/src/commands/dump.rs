@@ -35,8 +35,6 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
             // The output ends within a line already, and its reader may have stopped reading.
             Err(Failure::Stopped(_)) if !out.unwritten.is_empty() => {}
             Err(Failure::Output(_)) => {} // a part of the failed write may have arrived
-            Err(Failure::Clerk { error: clerk::ClerkError::Denied { .. }, .. })
-                if out.unwritten.is_empty() => {}
             Err(_) => _ = out.finish(BROKEN_OFF), // the first error is the one to report
         }
         dumped?
