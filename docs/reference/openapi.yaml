@@ -21,10 +21,8 @@ paths:
         - $ref: "#/components/parameters/Key"
         - $ref: "#/components/parameters/Stale"
         - $ref: "#/components/parameters/At"
-        - name: If-None-Match
-          in: header
-          description: The ETags that you already have.
-          schema: {type: string}
+        - $ref: "#/components/parameters/IfMatch"
+        - $ref: "#/components/parameters/IfNoneMatch"
       responses:
         "200":
           description: The value.
@@ -41,6 +39,7 @@ paths:
           description: There is no such key.
           content: {text/plain: {schema: {type: string}}}
         "410": {$ref: "#/components/responses/Gone"}
+        "412": {$ref: "#/components/responses/NotSwapped"}
         "4XX": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/NotDone"}
     put:
@@ -51,7 +50,7 @@ paths:
         - $ref: "#/components/parameters/Ttl"
         - $ref: "#/components/parameters/Lease"
         - $ref: "#/components/parameters/IfMatch"
-        - $ref: "#/components/parameters/IfAbsent"
+        - $ref: "#/components/parameters/IfNoneMatch"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Since"
       requestBody:
@@ -71,7 +70,7 @@ paths:
       operationId: appendOrIncrement
       summary: Append to a value, or add to a number
       description: >-
-        Give either append or incr. An increment takes no body and no condition.
+        Give either append or incr. An increment takes no body.
       parameters:
         - $ref: "#/components/parameters/Key"
         - name: append
@@ -83,7 +82,7 @@ paths:
           description: The amount to add.
           schema: {type: integer, format: int64}
         - $ref: "#/components/parameters/IfMatch"
-        - $ref: "#/components/parameters/IfAbsent"
+        - $ref: "#/components/parameters/IfNoneMatch"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Since"
       requestBody:
@@ -113,7 +112,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/Key"
         - $ref: "#/components/parameters/IfMatch"
-        - $ref: "#/components/parameters/IfAbsent"
+        - $ref: "#/components/parameters/IfNoneMatch"
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Since"
       responses:
@@ -560,13 +559,13 @@ components:
     IfMatch:
       name: If-Match
       in: header
-      description: The ETag that the key must have.
-      schema: {type: string, pattern: '^"[0-9]{1,16}"$'}
-    IfAbsent:
+      description: The ETags of which the key must have one, or * if it only has to exist.
+      schema: {$ref: "#/components/schemas/ETags"}
+    IfNoneMatch:
       name: If-None-Match
       in: header
-      description: Requires that the key does not exist.
-      schema: {type: string, enum: ["*"]}
+      description: The ETags that the key must not have, or * if it must not exist.
+      schema: {$ref: "#/components/schemas/ETags"}
     IdempotencyKey:
       name: Idempotency-Key
       in: header
@@ -607,6 +606,12 @@ components:
     Kvraft-Age-Ms:
       description: The age of a stale read, or the word unknown.
       schema: {type: string}
+    Kvraft-Outcome:
+      description: >-
+        Says that a node has not carried out the request. It comes with every 429 and 503 of a node.
+        A 503 without it is from a proxy, and the outcome of a write is then unknown.
+      required: true
+      schema: {type: string, enum: [not-done]}
     Kvraft-Retry:
       description: Present if the response is no longer kept, so that no retry can get it.
       schema: {type: string, enum: [never]}
@@ -616,8 +621,9 @@ components:
       description: This attempt has changed nothing, and the body says why. Retry only after 429.
       content: {text/plain: {schema: {type: string}}}
     NotDone:
-      description: This attempt has changed nothing. Retry it.
+      description: If it has Kvraft-Outcome, this attempt has changed nothing. Retry it.
       headers:
+        Kvraft-Outcome: {$ref: "#/components/headers/Kvraft-Outcome"}
         Retry-After: {$ref: "#/components/headers/Retry-After"}
       content: {text/plain: {schema: {type: string}}}
     Unknown:
@@ -645,6 +651,7 @@ components:
   schemas:
     Position: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
     Duration: {type: string, pattern: "^[1-9][0-9]{0,5}(ms|s|m|h|d)$", example: 30s}
+    ETags: {type: string, pattern: '^(\*|"[0-9]{1,16}"(, "[0-9]{1,16}")*)$'}
     Base64: {type: string, format: byte}
     LeaseId:
       description: The id of a lease. It is a string, because it may be too large for a double.

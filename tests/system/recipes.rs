@@ -117,6 +117,34 @@ fn the_python_counter_recipe_counts_up_from_1() {
 }
 
 #[test]
+fn the_python_client_takes_only_the_503_of_a_node_for_not_done() {
+    const SCRIPT: &str = r#"
+import http.server, threading, kvraft
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_PUT(self):
+        self.send_response(503)
+        if self.path.startswith("/node"):
+            self.send_header("Kvraft-Outcome", "not-done")
+        self.end_headers()
+server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
+threading.Thread(target=server.serve_forever, daemon=True).start()
+client = kvraft.Client([f"http://127.0.0.1:{server.server_port}"], timeout=0)
+client.position = lambda: 1
+for path in "/node", "/proxy":
+    try:
+        client.write("PUT", path)
+    except kvraft.Error as error:
+        print(type(error).__name__)
+"#;
+    if !host::lacks("python", "the_python_client_takes_only_the_503_of_a_node_for_not_done") {
+        let mut python = programs::command("/usr/bin/python3");
+        python.args(["-B", "-c", SCRIPT]);
+        python.env("PYTHONPATH", tests::proxied::RECIPES).env("no_proxy", "*");
+        assert_eq!(CommandOutput::run(python, b"").expect_code(0).stdout, b"Refused\nUnknown\n");
+    }
+}
+
+#[test]
 fn a_leader_of_the_python_election_recipe_stops_when_it_loses_its_lock() {
     if host::lacks("python", "a_leader_of_the_python_election_recipe_stops") {
         return;

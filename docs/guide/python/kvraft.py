@@ -133,7 +133,9 @@ class Client:
                 return text
             message = text.decode(errors="replace").strip()
             is_final = status < 500 and status != 429 or "Kvraft-Retry" in fields
-            may_be_done |= method != "GET" and status >= 500 and status != 503
+            # A proxy may answer 503 after it has passed the request on. Only a node sets the field.
+            is_not_done = fields.get("Kvraft-Outcome") == "not-done"
+            may_be_done |= method != "GET" and status >= 500 and not is_not_done
             if is_final or end < time.monotonic():
                 # Only the outcome of the write itself, which has a position, settles a doubt.
                 if may_be_done and "Kvraft-Position" not in fields:

@@ -74,7 +74,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
     let method = request.method.unwrap_or_default();
     let target = Target::parse(request.path.unwrap_or_default());
     let is_http_1_0 = request.version == Some(0);
-    let host = host(&target, request.headers)?;
+    let host = host(&target, request.headers, is_http_1_0)?;
     let has = |name, word: &str| {
         let mut words =
             fields(request.headers, name).flat_map(|value| value.split(|byte| *byte == b','));
@@ -129,10 +129,14 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head<'_>>, Response<'static>>
 
 /// Returns the host that a request is for. A target in absolute form overrides the `Host` header,
 /// which must be valid all the same.
-fn host<'a>(target: &Target<'a>, headers: &[Header<'a>]) -> Result<&'a str, Response<'static>> {
+fn host<'a>(
+    target: &Target<'a>,
+    headers: &[Header<'a>],
+    is_http_1_0: bool,
+) -> Result<&'a str, Response<'static>> {
     let mut lines = fields(headers, "host");
     let in_header = match (lines.next(), lines.next()) {
-        (None, _) => Some(""),
+        (None, _) if is_http_1_0 => Some(""),
         (Some(line), None) => str::from_utf8(line).ok().and_then(host_in),
         _ => None,
     };

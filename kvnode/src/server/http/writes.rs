@@ -118,8 +118,8 @@ pub(super) fn unlock(head: &Head<'_>, name: Vec<u8>) -> Result<Task, Response<'s
 }
 
 /// Returns the `Task::Write` for `action`, after parsing the idempotency key and `since`. Fails if
-/// these are invalid, if the body is only a part, or if a write other than of one key has `If-Match`
-/// or `If-None-Match`.
+/// these are invalid, if the body is only a part, or if a write other than of one key has
+/// `If-Match` or `If-None-Match`.
 fn task(
     head: &Head<'_>,
     since: Parameter,

@@ -17,6 +17,7 @@ fn the_target_and_host_of_a_request_are_accepted_or_refused_as_the_rfcs_require(
         ("GET https://localhost/livez HTTP/1.1\r\nHost: localhost", 421),
         ("GET http:///livez HTTP/1.1\r\nHost: localhost", 400),
         ("GET http://ann@localhost/livez HTTP/1.1\r\nHost: localhost", 400),
+        ("GET /livez HTTP/1.1", 400),
         ("GET /livez HTTP/1.0", 200),
         ("GET /livez HTTP/1.0\r\nHost: localhost\r\nHost: localhost", 400),
         ("GET /livez HTTP/1.1\r\nHost: a b", 400),
