@@ -97,11 +97,13 @@ impl Node {
         let (resource, bytes) = memory_of(&request);
         let has_quota = account.has_quota(resource);
         let hold = account.hold(resource, bytes);
+        let is_keyed =
+            matches!(request, Request::Write { command } if wire::is_keyed_write(command));
         let id = RequestId {
             client,
             request_id,
             kind: RequestKind::of(&request),
-            is_keyed: matches!(request, Request::Write { command } if wire::is_keyed_write(command)),
+            is_keyed,
             received_us: self.replica.clock.now_us,
             caller,
             hold,

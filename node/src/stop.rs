@@ -61,8 +61,8 @@ impl Stop {
 }
 
 impl Node {
-    /// Notes a request to stop at the time `now_us`, so that the next pongs report it. Returns false
-    /// if the node is already stopping.
+    /// Notes a request to stop at the time `now_us`, so that the next pongs report it. Returns
+    /// false if the node is already stopping.
     pub fn begin_stop(&mut self, now_us: u64) -> bool {
         let is_new = self.stop.is_none();
         self.stop.get_or_insert(Stop::new(now_us));

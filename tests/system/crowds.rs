@@ -132,6 +132,7 @@ fn crowd(cluster: &Cluster, number: usize, requests: &[Vec<u8>]) -> BTreeMap<Str
             let outcome = caller.advance(&mut buffer);
             outcome.map(|outcome| *outcomes.entry(outcome).or_default() += 1).is_none()
         });
+        // sleeps because the nodes need the processors between two passes
         std::thread::sleep(Duration::from_millis(1));
     }
     outcomes

@@ -220,7 +220,8 @@ impl FrameBuffer {
         (body.len() < len).then_some((FRAME_HEADER_LEN + len, body))
     }
 
-    /// Drops the [incomplete](FrameBuffer::incomplete) frame, including the part that arrives later.
+    /// Drops the [incomplete](FrameBuffer::incomplete) frame, including the part that arrives
+    /// later.
     pub fn skip_incomplete(&mut self) {
         if let Some((len, _)) = self.incomplete() {
             self.skipped_len = len;

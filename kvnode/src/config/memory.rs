@@ -56,8 +56,8 @@ pub(crate) fn bounds(given: Option<u64>) -> Result<Limits, Failure> {
 }
 
 /// Gives memory back to the system after the state has shrunk, or a crowd of clients has left. By
-/// itself, the C library's allocator does that only for the end of its heap, where the newest changes
-/// of the key history are.
+/// itself, the C library's allocator does that only for the end of its heap, where the newest
+/// changes of the key history are.
 #[derive(Default)]
 pub(crate) struct Releaser {
     /// The largest size of the state since the last release.
@@ -90,8 +90,8 @@ impl Releaser {
         self.clients_recent_bytes = self.clients_recent_bytes.max(bytes);
     }
 
-    /// Releases memory if clients have held much less for a whole second than before. Call it once a
-    /// second.
+    /// Releases memory if clients have held much less for a whole second than before. Call it once
+    /// a second.
     pub(crate) fn end_second(&mut self) {
         let recent_bytes = std::mem::take(&mut self.clients_recent_bytes);
         self.clients_peak_bytes = self.clients_peak_bytes.max(recent_bytes);

@@ -42,14 +42,15 @@ impl Client {
         len <= self.reserved_len
     }
 
-    /// Returns whether the memory for replies is so short that the client gets one request per turn,
-    /// and none while a reply is unsent. That bounds the replies that cannot wait, such as a status.
+    /// Returns whether the memory for replies is so short that the client gets one request per
+    /// turn, and none while a reply is unsent. That bounds the replies that cannot wait, such as a
+    /// status.
     pub(crate) fn is_output_exhausted(&self) -> bool {
         allowance(self.account(), Resource::Output) == TINY_MESSAGE_LEN
     }
 
-    /// Charges the capacity of the connection's buffers to the quotas of its user, and frees what is
-    /// spare if a quota is half used.
+    /// Charges the capacity of the connection's buffers to the quotas of its user, and frees what
+    /// is spare if a quota is half used.
     pub(crate) fn count_buffers(&mut self, stream: &mut Stream) {
         if let Some(exchange) = self.http.as_mut().filter(|_| self.in_flight == 0) {
             exchange.forget_request();

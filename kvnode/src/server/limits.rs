@@ -48,8 +48,8 @@ pub(crate) const CLIENT_IN_FLIGHT_MAX: u32 = 64;
 /// the memory of two.
 pub(crate) const CLIENT_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum length of a small request or reply. These may use as much memory again once the quota
-/// for requests or replies is used up.
+/// The maximum length of a small request or reply. These may use as much memory again once the
+/// quota for requests or replies is used up.
 pub(crate) const SMALL_MESSAGE_LEN: usize = READ_BUFFER_LEN;
 
 /// The maximum length of a tiny request or reply, such as the renewal of a lease. Each connection
@@ -59,8 +59,8 @@ pub(crate) const TINY_MESSAGE_LEN: usize = 1 << 10;
 /// How long a client may read none of its replies before it is disconnected.
 pub(crate) const CLIENT_STALLED_MAX: Duration = Duration::from_secs(30);
 
-/// How long a client may read none of its replies, or send nothing more of a long request, while the
-/// memory that it holds for that is short.
+/// How long a client may read none of its replies, or send nothing more of a long request, while
+/// the memory that it holds for that is short.
 pub(crate) const CLIENT_STALLED_WHEN_FULL_MAX: Duration = Duration::from_secs(2);
 
 /// The time limit from the first to the last byte of a request. The longest takes 17 s at 1 Mbit/s.
@@ -143,7 +143,8 @@ const DESCRIPTORS_RESERVED: usize = 256;
 /// left for files and outgoing connections, which need some 30 with a few peers.
 pub(crate) const DESCRIPTORS_MIN: u64 = 128;
 
-/// The memory of a client's connection that no quota counts: its state, and a tiny request and reply.
+/// The memory of a client's connection that no quota counts: its state, and a tiny request and
+/// reply.
 const CONNECTION_BYTES: u64 = 4 << 10;
 
 /// The memory of a connection with TLS, which also has a session, and may hold a whole record.
@@ -181,8 +182,8 @@ pub(crate) const CLOSED_LINES_PER_SECOND_MAX: u32 = 5;
 /// The interval at which a recurring refusal is logged again.
 pub(crate) const REFUSAL_REPEATED: Duration = Duration::from_secs(60);
 
-/// The limit of memory for all connections that are not authenticated, if the node has plenty. Above
-/// it, the oldest ones of the address with the most are closed.
+/// The limit of memory for all connections that are not authenticated, if the node has plenty.
+/// Above it, the oldest ones of the address with the most are closed.
 pub(crate) const UNAUTHENTICATED_BYTES_MAX: usize = 20 << 20;
 
 /// Estimates the memory of an unauthenticated TLS connection: its session and, once it has sent

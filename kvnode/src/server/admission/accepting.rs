@@ -138,8 +138,8 @@ impl Server {
     /// Closes the longest idle connection if accepting `newest` has exceeded the limit. It may be
     /// dead, and a live client reconnects when it needs to. Greeted clients count as used
     /// `GREETING_MAX` later than they were, so that many silent connections cannot push out active
-    /// clients. A client that keeps a lease alive does not count as idle. The newest is refused only
-    /// if none is idle.
+    /// clients. A client that keeps a lease alive does not count as idle. The newest is refused
+    /// only if none is idle.
     fn enforce_connection_limit(
         &mut self,
         kind: ListenerKind,
