@@ -571,6 +571,14 @@ fn condition(condition: Condition<'_>) -> String {
         Condition::Present => "present".to_owned(),
         Condition::Value(value) => format!("value({})", value.len()),
         Condition::Version(version) => format!("version {version}"),
+        Condition::Versions { list, excluded } => {
+            let versions = list.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+            format!(
+                "version {} {:?}",
+                if excluded { "not in" } else { "in" },
+                Vec::from_iter(versions)
+            )
+        }
         Condition::UnchangedSince(position) => format!("unchanged since {position}"),
         Condition::Locked(token) => format!("locked by {token}"),
     }

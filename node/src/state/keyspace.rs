@@ -581,6 +581,10 @@ impl Keyspace {
                     && self.checked(key).is_some_and(|slot| slot.value == value)
             }
             Condition::Version(version) => slot.is_some_and(|slot| slot.version == version),
+            Condition::Versions { list, excluded } => {
+                let version = slot.map_or(0, |slot| slot.version);
+                list.as_chunks().0.contains(&version.to_le_bytes()) != excluded
+            }
             Condition::UnchangedSince(position) => {
                 slot.is_some_and(|slot| slot.modified <= position)
             }

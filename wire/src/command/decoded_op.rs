@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    LEVEL_0_4, LEVEL_0_5, LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op, RejectedReason, Step,
-    Txn, Write,
+    Compare, Condition, LEVEL_0_4, LEVEL_0_5, LEVEL_MIN, LeaseId, LeaseOp, LockOp, NewLease, Op,
+    RejectedReason, Step, Txn, Write,
 };
 
 /// An operation whose transaction, if it has one, is decoded.
@@ -77,6 +77,16 @@ impl<'a> DecodedOp<'a> {
             _ => LEVEL_MIN,
         };
         self.for_each_write(|_, write| level = write.traits().level.max(level));
+        let lists_versions = |condition| matches!(condition, Condition::Versions { .. });
+        let compares_versions = |compare: &Compare<'a>| match *compare {
+            Compare::Key { condition, .. } => lists_versions(condition),
+            Compare::Range { .. } => false,
+        };
+        if matches!(self.op, Op::Key { only_if: Some(condition), .. } if lists_versions(condition))
+            || self.txn.iter().flat_map(Txn::all_compares).any(compares_versions)
+        {
+            level = level.max(LEVEL_0_5);
+        }
         level
     }
 
@@ -112,5 +122,21 @@ impl<'a> DecodedOp<'a> {
             Op::Lock(op) => matches!(op, LockOp::Claim { .. } | LockOp::Cache { .. }),
             _ => self.txn().is_some_and(|txn| txn.all_steps().filter_map(Step::lease).any(is_new)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{OwnedOp, Write};
+
+    #[test]
+    fn a_list_of_versions_needs_level_7_alone_and_in_a_nested_transaction() {
+        let condition = Condition::Versions { list: &[0; 8], excluded: true };
+        let alone = Op::Key { key: b"k", only_if: Some(condition), write: Write::Delete };
+        assert_eq!(alone.decoded().level(), LEVEL_0_5);
+        let inner = Txn { compares: vec![Compare::Key { key: b"k", condition }], ..Txn::default() };
+        let outer = OwnedOp::from(&Txn { then: vec![Step::Nested(inner)], ..Txn::default() });
+        assert_eq!(outer.borrow().unwrap().decoded().level(), LEVEL_0_5);
     }
 }

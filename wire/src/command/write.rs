@@ -61,6 +61,15 @@ encoded! {
         Locked(Index) = 5,
         /// The key does not exist, and the history has no delete of it after this log index.
         AbsentSince(Index) = 6,
+        /// The key's version is in a list, or is not in it. A missing key has the version 0. This
+        /// is for the entity tags of HTTP, and needs level 7.
+        #[doc(hidden)]
+        Versions {
+            /// The versions, as numbers of eight bytes in little-endian order.
+            list: &'a [u8],
+            /// Whether the key's version must not be in the list.
+            excluded: bool,
+        } = 7,
     }
 }
 

@@ -648,6 +648,7 @@ fn condition() -> impl Strategy<Value = Condition<'static>> {
                 Condition::UnchangedSince(index),
                 Condition::Locked(index),
                 Condition::AbsentSince(index),
+                Condition::Versions { list: value, excluded: version % 2 == 0 },
             ])
         })
         .boxed()

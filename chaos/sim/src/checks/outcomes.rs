@@ -208,6 +208,9 @@ impl Judge<'_> {
             ClerkError::Rejected { reason: RejectedReason::ValueTooLong } => {
                 self.check_value_too_long()
             }
+            // The cluster is pinned, or not upgraded yet.
+            ClerkError::Rejected { reason: RejectedReason::Level }
+                if call.request.op().is_some_and(|op| op.decoded().level() > wire::LEVEL_MIN) => {}
             ClerkError::Rejected { reason: RejectedReason::TooLarge } => self.check_get_too_large(),
             _ => panic!("a request failed with an unexpected error: {error}"),
         }
@@ -695,6 +698,7 @@ fn transaction_asked(
         }
         Condition::AbsentSince(_)
         | Condition::Present
+        | Condition::Versions { .. }
         | Condition::UnchangedSince(_)
         | Condition::Locked(_) => None,
     };

@@ -216,6 +216,11 @@ impl Run<'_> {
             Condition::Present => now.is_some(),
             Condition::Value(value) => now.is_some_and(|now| now.value == value),
             Condition::Version(version) => now.is_some_and(|now| now.version == version),
+            Condition::Versions { list, excluded } => {
+                let version = now.map_or(0, |now| now.version).to_le_bytes();
+                let is_listed = list.chunks(8).any(|listed| listed == version);
+                if excluded { !is_listed } else { is_listed }
+            }
             Condition::UnchangedSince(position) => now.is_some_and(|now| now.modified <= position),
             Condition::Locked(token) => leases.holds(key, token) == Some(true),
         }

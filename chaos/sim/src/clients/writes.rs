@@ -13,6 +13,9 @@ use super::past::{chosen_lease, recent};
 /// numbers.
 const VALUES: [&[u8]; 4] = [b"a", b"b", b"7", b"-1"];
 
+/// The list of a `Versions` condition: no key, and two versions that new keys often have.
+static LOW_VERSIONS: [[u8; 8]; 3] = [[0; 8], 1_u64.to_le_bytes(), 3_u64.to_le_bytes()];
+
 /// A generator of random writes, with the keys, versions and lock token that they may refer to.
 pub(crate) struct Writes<'a> {
     /// The keys to write, sorted. The linearizability checker does not see them. The last one
@@ -75,6 +78,9 @@ impl<'a> Writes<'a> {
             plain @ (Condition::Absent | Condition::Present) => plain,
             Condition::Value(_) => Condition::Value(any(VALUES, rng)),
             Condition::Version(_) => Condition::Version((self.version_of)(key)),
+            Condition::Versions { .. } => {
+                Condition::Versions { list: LOW_VERSIONS.as_flattened(), excluded: rng.bool() }
+            }
             Condition::UnchangedSince(_) => Condition::UnchangedSince(position),
             Condition::AbsentSince(_) => Condition::AbsentSince(position),
             Condition::Locked(_) => Condition::Locked(self.token),

@@ -35,6 +35,7 @@ pub(super) enum Unmet {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum KeyCondition {
     Simple(Condition<'static>),
+    Versions { list: Vec<u8>, excluded: bool },
 }
 
 impl Preconditions {
@@ -77,21 +78,41 @@ impl Preconditions {
             (None, Some(Any)) => KeyCondition::Simple(Condition::Absent),
             (Some(Any), None) => KeyCondition::Simple(Condition::Present),
             (Some(_), Some(Any)) => KeyCondition::one_of(&[]),
-            (Some(Versions(wanted)), None) if wanted.len() < 2 => KeyCondition::one_of(wanted),
-            _ => return Err(bad("a write takes If-Match with a version, or If-None-Match: *")),
+            (None, Some(Versions(unwanted))) => KeyCondition::listing(unwanted, true),
+            (Some(Any), Some(Versions(unwanted))) => {
+                KeyCondition::listing(&[&unwanted[..], &[0]].concat(), true)
+            }
+            (Some(Versions(wanted)), None) => KeyCondition::one_of(wanted),
+            (Some(Versions(wanted)), Some(Versions(unwanted))) => {
+                let mut wanted = wanted.clone();
+                wanted.retain(|version| unwanted.binary_search(version).is_err());
+                KeyCondition::one_of(&wanted)
+            }
         }))
     }
 }
 
 impl KeyCondition {
     fn one_of(versions: &[u64]) -> KeyCondition {
-        // No key has the version 0.
-        KeyCondition::Simple(Condition::Version(versions.first().copied().unwrap_or(0)))
+        match versions {
+            [] => KeyCondition::Simple(Condition::Version(0)), // no key has this version
+            [version] => KeyCondition::Simple(Condition::Version(*version)),
+            _ => KeyCondition::listing(versions, false),
+        }
+    }
+
+    fn listing(versions: &[u64], excluded: bool) -> KeyCondition {
+        let list = versions.iter().flat_map(|version| version.to_le_bytes()).collect();
+        KeyCondition::Versions { list, excluded }
     }
 
     pub(super) fn borrow(&self) -> Condition<'_> {
-        let KeyCondition::Simple(condition) = self;
-        *condition
+        match self {
+            KeyCondition::Simple(condition) => *condition,
+            KeyCondition::Versions { list, excluded } => {
+                Condition::Versions { list, excluded: *excluded }
+            }
+        }
     }
 }
 

@@ -36,6 +36,55 @@ fn the_target_and_host_of_a_request_are_accepted_or_refused_as_the_rfcs_require(
     }
 }
 
+#[test]
+fn preconditions_decide_reads_and_writes_of_a_key_alike() {
+    let mut host = Host::start();
+    // V stands for the present version.
+    for (fields, read, write) in [
+        ("If-Match: *", 200, 204),
+        ("If-Match: V", 200, 204),
+        ("If-Match: \"999\", , \"x\",\"V\"", 200, 204),
+        ("If-Match: \"999\"\r\nIf-Match: \"V\"", 200, 204),
+        ("If-Match: \"998\", \"999\"", 412, 412),
+        ("If-Match: W/\"V\"", 412, 412),
+        ("If-Match: \"0V\", \"a,V,b\"", 412, 412),
+        ("If-None-Match: *", 304, 412),
+        ("If-None-Match: \"999\", W/\"V\"", 304, 412),
+        ("If-None-Match: \"999\"\r\nIf-None-Match: \"V\"", 304, 412),
+        ("If-None-Match: \"999\"", 200, 204),
+        ("If-Match: *\r\nIf-None-Match: \"999\"", 200, 204),
+        ("If-Match: \"V\"\r\nIf-None-Match: *", 304, 412),
+        ("If-Match: \"V\", \"999\"\r\nIf-None-Match: \"V\"", 304, 412),
+        ("If-Match: \"999\"\r\nIf-None-Match: \"V\"", 412, 412),
+    ] {
+        for (line, status) in [("GET /kv/k", read), ("PUT /kv/k", write)] {
+            let head = host.ask("PUT /kv/k").head;
+            let version = head.split('"').nth(1).unwrap();
+            let answer = host.ask_with(line, &(fields.replace('V', version) + "\r\n"), "");
+            assert_eq!(answer.status, status, "{line} with {fields}");
+            assert!(answer.head.contains("ETag"), "{answer:?}");
+        }
+    }
+}
+
+#[test]
+fn preconditions_apply_to_missing_keys_counters_and_lists() {
+    let mut host = Host::start();
+    for (line, fields, status) in [
+        ("GET /kv/k", "If-Match: *", 404),
+        ("PUT /kv/k", "If-Match: \"0\", \"1\", \"2\"", 412),
+        ("PUT /kv/k", "If-Match: *\r\nIf-None-Match: \"9\"", 412),
+        ("POST /kv/k?incr", "If-Match: *", 412),
+        ("POST /kv/k?incr", "If-None-Match: \"9\"", 200),
+        ("DELETE /kv/k", "If-Match: \"1\", \"2\"", 204),
+        ("GET /kv/", "If-Match: \"1\"", 412),
+        ("GET /kv/", "If-Match: *", 200),
+        ("GET /position", "If-None-Match: *", 304),
+    ] {
+        assert_eq!(host.ask_with(line, &format!("{fields}\r\n"), "").status, status, "{fields}");
+    }
+}
+
 /// Returns a node with `count` keys, whose list takes a page for each.
 fn host_with_pages(count: usize) -> Host {
     let mut host = Host::start();
