@@ -242,7 +242,7 @@ impl<W: Write> Printer<W> {
                 self.line(format!("    {} earlier periods of the wall clock", clocks.periods.len()))
             }
             snapshot::Record::Imported(revisions) => {
-                self.line(format!("    {}", imported(&revisions)))
+                self.line(format!("    {}", imported(revisions)))
             }
             snapshot::Record::Change(_, change) => {
                 let old = change
