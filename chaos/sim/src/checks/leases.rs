@@ -21,8 +21,9 @@ pub(crate) struct Leases {
     /// The places in lock queues and the prefixes reserved by client caches, keyed by lock name or
     /// prefix, and by fencing token.
     claims: BTreeMap<(Vec<u8>, Index), Claim>,
-    /// The lease with which the last recovery from a lost majority keeps locks from being granted.
-    recovery: Option<LeaseId>,
+    /// The leases with which recoveries from a lost majority keep locks from being granted, oldest
+    /// first.
+    recoveries: Vec<LeaseId>,
 }
 
 /// A client's place in the queue of a lock, or a client cache's reservation of a key prefix.
@@ -218,15 +219,14 @@ impl Leases {
         }
         let lease = LeaseId::granted_at(position);
         self.grant(lease, wait_ms, time_ms, Grant::Explicit);
-        self.recovery = Some(lease);
+        self.recoveries.push(lease);
     }
 
     /// Checks that the claim which was just made at `index` does not hold its lock, if a holder
     /// from before a recovery may still work.
     pub(crate) fn check_new_claim(&self, op: LockOp<'_>, index: Index, time_ms: u64) {
-        let Some(recovery) = self.recovery.filter(|lease| self.is_alive(*lease, time_ms)) else {
-            return;
-        };
+        let last = self.recoveries.last().copied();
+        let Some(recovery) = last.filter(|lease| self.is_alive(*lease, time_ms)) else { return };
         if let LockOp::Claim { name, lease, .. } = op {
             must!(
                 lease.existing() == Some(recovery) || self.holds(name, index) != Some(true),
@@ -297,6 +297,18 @@ impl Leases {
     fn key_count(&self, id: LeaseId) -> usize {
         let leases = self.keys.values().chain(self.claims.values().map(|claim| &claim.lease));
         leases.filter(|of| **of == id).count()
+    }
+
+    /// Returns the leases that a client gets who lists those with ids above `after`. The lease of a
+    /// recovery is among them only if it holds a lock, or its id is the next one.
+    pub(crate) fn listed_after(&self, after: u64) -> Vec<LeaseStatus> {
+        let mut listed = self.list(u64::MAX);
+        listed.retain(|status| {
+            let id = status.lease.0.get();
+            let is_hidden = status.key_count == 0 && self.recoveries.contains(&status.lease);
+            after < id && (!is_hidden || after == id - 1)
+        });
+        listed
     }
 
     /// Returns all leases as a node lists them at `time_ms`, on the cluster's clock for leases.

@@ -13,8 +13,7 @@ pub(crate) fn check(call: &Call, answer: &Reply, ledger: &Ledger) {
     match (call.request.query(), answer) {
         // Remaining times follow the clock of the node, so they are left out.
         (Some(Query::Leases { after }), Reply::Leases { position, leases, last, .. }) => {
-            let mut known = leases_at(*position).list(u64::MAX);
-            known.retain(|status| *after < status.lease.0.get());
+            let known = leases_at(*position).listed_after(*after);
             let found = leases.iter().map(|listed| LeaseStatus { remaining_ms: 0, ..*listed });
             compare(call, &Vec::from_iter(found), &known, *last);
         }
