@@ -17,6 +17,7 @@ pub(crate) mod notify; // messages to the service manager
 mod rate_limited_log; // log lines about closed connections
 mod reporting; // what the node has noticed, in the log
 mod self_check; // whether the node would start again
+mod send_queues; // the replies that wait in the kernel
 pub(crate) mod signals; // signals as events
 mod slow_turns; // where the slowest turns spent their time
 mod stopping; // a planned stop
@@ -211,6 +212,7 @@ impl Server {
         // heartbeat interval.
         let mut network = Network::new(registry, trace, tick / 2, memory, start);
         network.audit = audit;
+        network.send_queues = cli::are_sockets_charged().then(Default::default);
         node.process.certificate_until_s = certificates.as_ref().map(Certificates::valid_until_s);
         let own = node.hello(None);
         network.http_addrs.insert(own.node, own.http_addr);

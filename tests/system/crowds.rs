@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddrV4, TcpStream};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -205,6 +205,50 @@ fn all_connections_of_a_small_full_node_can_read_watch_and_upload_long_values_at
         wait_until("the memory is back", WAIT_MAX, || resident_mib() < before_mib + slack_mib);
     }
     cluster.wait_equal();
+}
+
+/// Returns the bytes that wait in the kernel's send queues of the sockets at this local address.
+fn queued_len(address: &str) -> usize {
+    let address: SocketAddrV4 = address.parse().expect("an address");
+    let ip = u32::from_ne_bytes(address.ip().octets());
+    let local = format!("{ip:08X}:{:04X}", address.port());
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("Linux");
+    let rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+    let queues = rows.filter(|row| row[1] == local).map(|row| (row[2], row[4].split_at(8).0));
+    // A row can appear twice while the table changes.
+    let queues = BTreeMap::from_iter(queues);
+    queues.values().map(|hex| usize::from_str_radix(hex, 16).expect("a number")).sum()
+}
+
+/// The node sees a limit of cgroup v2 in a mount namespace, and the test counts for the kernel.
+#[test]
+fn under_a_cgroup_the_replies_that_wait_in_the_kernel_stay_within_their_quota() {
+    let name = "under_a_cgroup_the_replies_that_wait_in_the_kernel_stay_within_their_quota";
+    if host::lacks("mount", name) {
+        return;
+    }
+    let mut cluster = Cluster::prepare(1);
+    let script = r#"mount -t tmpfs cgroup /sys/fs/cgroup
+        echo 134217728 > /sys/fs/cgroup/memory.max; exec "$0" "$@""#;
+    cluster.nodes[0].wrapper = ["unshare", "--mount", "sh", "-ec", script].map(String::from).into();
+    cluster.start_all();
+    let clerk = cluster.clerk();
+    clerk.put("long", vec![b'v'; VALUE_LEN_MAX]).expect("enough memory");
+    let address = &cluster.nodes[0].client_addr;
+    let mut unread = Vec::from_iter((0..24).map(|_| Raw::client(address).0));
+    for client in &mut unread {
+        client.request(1, &Request::Read(Query::get(b"long")));
+    }
+    wait_until("the first clients are dropped, and the next ones, too", WAIT_MAX, || {
+        let len = queued_len(address);
+        assert!(len <= 8 * MIB, "the kernel holds {len} bytes");
+        cluster.log(0).matches("it does not read its replies").count() > 4
+    });
+    drop(unread);
+    // These are more than the quota, so it must be freed on the way.
+    for _ in 0..8 {
+        assert!(clerk.get("long").expect("it serves").record.is_some());
+    }
 }
 
 #[test]

@@ -145,6 +145,11 @@ impl Server {
             })
             .collect();
         for (key, reason) in closing {
+            if let Some(connection) = self.network.get(key)
+                && connection.has_stalled_send_queue(now)
+            {
+                connection.reset_on_close();
+            }
             self.network.close_later(key, reason);
         }
     }
@@ -185,6 +190,9 @@ fn timeout_reason(
 ) -> Option<CloseReason> {
     let timed_out = |since: Instant, max: Duration| now.duration_since(since) >= max;
     let bad = |what: &str| Some(CloseReason::Violation(what.to_owned()));
+    if connection.has_stalled_send_queue(now) {
+        return bad("it does not read its replies");
+    }
     let client = match &connection.state {
         ConnectionState::Handshaking { since } if timed_out(*since, GREETING_MAX) => {
             return bad("it sent no greeting in time");

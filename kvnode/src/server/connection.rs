@@ -17,6 +17,7 @@ use wire::{
 
 use super::http::exchange::Exchange;
 use super::limits::{CLIENT_IN_FLIGHT_MAX, CLIENT_OUTPUT_BYTES_MAX, TURN_CONNECTION_BYTES_MAX};
+use super::send_queues::SendQueue;
 use super::stream::{Output, Stream, StreamEnd};
 use crate::server::admission::greeting_slots::GreetingSlot;
 
@@ -184,6 +185,8 @@ pub(crate) struct Connection {
     /// The memory that this connection counts towards the limit for all unauthenticated
     /// connections, in bytes.
     pub(crate) unauthenticated_bytes: usize,
+    /// The replies that may still be in the kernel, if the node counts them.
+    pub(crate) send_queue: Option<SendQueue>,
     pub(crate) token_check: TokenCheck,
     /// A client's greeting that is kept while the node catches up with the leader to check the
     /// client's access token.
@@ -336,6 +339,7 @@ impl Connection {
             token_check: TokenCheck::None,
             hello: None,
             unauthenticated_bytes: 0,
+            send_queue: None,
             queued: false,
             unsent: false,
         }

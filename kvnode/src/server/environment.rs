@@ -143,6 +143,7 @@ impl Environment for Sockets<'_> {
             self.server.releaser.follow_clients(self.server.clients_bytes());
         }
         self.server.close_queued(self.now);
+        self.server.network.measure_send_queues(self.has_ticked);
         self.server.resume_replies();
         self.now = Instant::now(); // the round trip of a ping must not include the syncs before it
         self.server.serve_links(self.now);

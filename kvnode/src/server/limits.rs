@@ -39,6 +39,10 @@ pub(crate) const POLL_EVENTS_MAX: usize = 1024;
 /// events cannot hold up an event-loop turn.
 pub(crate) const TURN_POLLS_MAX: usize = 16;
 
+/// The limit of sockets that one event-loop turn asks for the length of their send queue. Asking so
+/// many takes about half a millisecond.
+pub(crate) const TURN_SEND_QUEUES_MAX: usize = 1024;
+
 /// The limit of requests of one connection in progress; the rest waits in the socket. Equal to the
 /// window of a session, so that a client with one session never reaches the limit.
 pub(crate) const CLIENT_IN_FLIGHT_MAX: u32 = 64;

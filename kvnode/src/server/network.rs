@@ -24,6 +24,7 @@ use super::http::exchange::Exchange;
 use super::limits::{
     CLIENT_OUTPUT_BYTES_MAX, SMALL_MESSAGE_LEN, UNAUTHENTICATED_BYTES_MAX, unauthenticated_bytes,
 };
+use super::send_queues::SendQueues;
 use super::stream::{Output, Stream};
 use super::work_queues::{WorkQueues, work_for};
 use crate::logs::apply_trace::ApplyTrace;
@@ -36,6 +37,9 @@ pub(crate) struct Network {
     incoming_count: usize,
     /// Clients with replies that wait for output capacity, oldest first.
     awaiting_capacity: VecDeque<ConnectionKey>,
+    /// The clients whose replies may still be in the kernel, or `None` if that memory is not
+    /// charged to this process.
+    pub(crate) send_queues: Option<SendQueues>,
     /// The clients that are not read because their user has used up its share of the work in this
     /// event-loop turn, by the id of the user's quota record (`Account`).
     deferred: BTreeMap<u64, Deferred>,
@@ -120,6 +124,7 @@ impl Network {
             unauthenticated_bytes: 0,
             unauthenticated_bytes_max: quota(UNAUTHENTICATED_BYTES_MAX, memory),
             awaiting_capacity: VecDeque::new(),
+            send_queues: None,
             peer_queues: WorkQueues::default(),
             client_queues: WorkQueues::default(),
             slice,
@@ -387,6 +392,16 @@ impl Network {
         }
     }
 
+    /// Frees the quota of replies that have left the kernel. Between ticks, it only looks while
+    /// other replies wait for that quota.
+    pub(crate) fn measure_send_queues(&mut self, has_ticked: bool) {
+        if let Some(queues) = &mut self.send_queues
+            && (has_ticked || !self.awaiting_capacity.is_empty())
+        {
+            queues.measure(&mut self.connections, self.now);
+        }
+    }
+
     /// Calls `notify` for each client that can take more replies again, after too many unsent bytes
     /// had held them back.
     pub(crate) fn clients_with_capacity(&mut self, mut notify: impl FnMut(ConnectionKey)) {
@@ -437,6 +452,9 @@ impl Network {
         let Some(connection) = self.connections.get_mut(key) else { return };
         connection.unsent = false;
         let sent = connection.stream.send(self.now);
+        if let (Some(queues), &Ok(len @ 1..)) = (&mut self.send_queues, &sent) {
+            queues.add(key, connection, len, self.now);
+        }
         self.update_usage(key);
         let Some(connection) = self.connections.get_mut(key) else { return };
         match sent {

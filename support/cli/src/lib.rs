@@ -17,7 +17,7 @@ pub mod words; // splits a line into words, and joins words
 
 pub use duration::parse_duration;
 pub use escape::escape;
-pub use memory::memory_limit;
+pub use memory::{are_sockets_charged, memory_limit};
 pub use new_file::{NewFile, NewFileError};
 pub use pages::write_pages_if_asked;
 pub use panics::exit_70_on_panic;

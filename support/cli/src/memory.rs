@@ -26,6 +26,14 @@ pub fn memory_limit() -> Option<(u64, &'static str)> {
         .min_by_key(|(bytes, _)| *bytes)
 }
 
+/// Returns whether the kernel's buffers for this process's sockets count against a memory limit.
+/// They do in version 2 of control groups, which systemd and Kubernetes use today.
+pub fn are_sockets_charged() -> bool {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let unified = groups.lines().find(|line| line.starts_with("0::")).unwrap_or_default();
+    control_groups(unified, |path| fs::read_to_string(path).ok()).is_some()
+}
+
 fn machine() -> Option<u64> {
     system(SysconfVar::_PHYS_PAGES)?.checked_mul(system(SysconfVar::PAGE_SIZE)?)
 }
