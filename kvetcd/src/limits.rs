@@ -23,6 +23,9 @@ pub(crate) const FIXED_BYTES: usize = 48 << 20;
 pub(crate) const BUFFER_BYTES_DEFAULT_MAX: usize = 1 << 30;
 /// The memory counted for each connection: the buffers of TLS and HTTP, and the head of a request.
 pub(crate) const CONNECTION_BYTES: usize = 96 << 10;
+/// The unsent bytes in a socket from which the kernel takes no more. It would otherwise hold 4 MiB
+/// for each client that does not read, which no quota counts, but a control group does.
+pub(crate) const SOCKET_UNSENT_LEN: u32 = 32 << 10;
 /// The memory counted for each access token in use, whose client has buffers for its nodes.
 pub(crate) const TOKEN_BYTES: usize = 512 << 10;
 

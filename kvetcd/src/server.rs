@@ -33,7 +33,7 @@ use self::unread::{Limited, Unread};
 use crate::gateway::{Gateway, RETRY_PAUSE, Replaced, WithoutLeader};
 use crate::limits::{
     CONNECTION_WINDOW_LEN, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
-    NEW_CONNECTIONS_MAX, PROBE_AFTER_S, STREAM_WINDOW_LEN, STREAMS_MAX,
+    NEW_CONNECTIONS_MAX, PROBE_AFTER_S, SOCKET_UNSENT_LEN, STREAM_WINDOW_LEN, STREAMS_MAX,
 };
 use crate::log;
 use crate::options::Options;
@@ -139,6 +139,7 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.set_keepalive(true)?;
     setsockopt(&socket, sockopt::TcpKeepIdle, &PROBE_AFTER_S)?;
     setsockopt(&socket, sockopt::TcpUserTimeout, &(2 * 1000 * PROBE_AFTER_S))?;
+    socket2::SockRef::from(&socket).set_tcp_notsent_lowat(SOCKET_UNSENT_LEN)?;
     socket.bind(address)?;
     socket.listen(LISTEN_BACKLOG)
 }
