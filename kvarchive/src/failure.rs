@@ -16,6 +16,8 @@ pub(crate) enum Exit {
     Gap = 7,
     /// An operation on this machine has failed: `EX_IOERR` of sysexits.h.
     Local = 74,
+    /// The process has too little memory: `EX_CONFIG` of sysexits.h.
+    Config = 78,
     /// Standard output is a pipe that its reader has closed. A shell reports the same code for a
     /// process that SIGPIPE has killed.
     ClosedPipe = 141,

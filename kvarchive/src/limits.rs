@@ -15,7 +15,15 @@ const _: () =
 
 /// The total size of the log objects that may wait for their upload. At this limit the archiver
 /// stops reading the log, and the archive gets a gap if the nodes drop unread entries meanwhile.
-pub(crate) const QUEUE_BYTES_MAX: u64 = 64 << 20;
+const QUEUE_BYTES_MAX: u64 = 64 << 20;
+
+/// The least memory with which an archiver starts.
+pub(crate) const MEMORY_BYTES_MIN: u64 = 128 << 20;
+
+/// Returns the limit of the queue of log objects for an archiver with this memory.
+pub(crate) fn queue_bytes(memory_bytes: u64) -> u64 {
+    QUEUE_BYTES_MAX.min(memory_bytes / 8)
+}
 
 /// The pause between two requests for the log, once the archiver has caught up. Nodes keep entries
 /// in memory for a few times as long.

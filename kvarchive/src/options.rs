@@ -25,7 +25,8 @@ A bucket is reached with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION
 AWS_ENDPOINT_URL if it is not Amazon's.
 
 Exit codes: 0 done, 1 the archive lacks that state, is too old or is damaged, 2 wrong usage,
-3 the target has failed, 5 the cluster refuses, 7 the archive has a gap, 74 local I/O error";
+3 the target has failed, 5 the cluster refuses, 7 the archive has a gap, 74 local I/O error,
+78 too little memory";
 
 /// Saves a kvraft cluster continuously, and gives a backup of any moment
 #[derive(Parser, Debug)]

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use bytesize::ByteSize;
 use clerk::internal::{Driver, requests};
 use clerk::{ClerkError, Reason, RefusedReason, Tried};
 use follower::Follower;
@@ -30,7 +31,7 @@ use trouble::Trouble;
 use crate::catalog::timeline::Timeline;
 use crate::failure::{Exit, Failure};
 use crate::keys::Encryption;
-use crate::limits::{POLL_INTERVAL, RETRY_PAUSE, STOP_WAIT};
+use crate::limits::{MEMORY_BYTES_MIN, POLL_INTERVAL, RETRY_PAUSE, STOP_WAIT, queue_bytes};
 use crate::log;
 use crate::name::Cluster;
 use crate::options::RunArgs;
@@ -46,6 +47,8 @@ struct Archiver {
     encryption: Encryption,
     /// The retention period (`--keep`), or `None` if nothing is ever pruned.
     keep: Option<Duration>,
+    /// The limit of `State::queued_bytes`.
+    queue_bytes_max: u64,
     /// The current addresses of the nodes, as learnt while reading the log. Bases are read from
     /// these, because the nodes named by `--endpoints` may be gone.
     addresses: Mutex<Vec<String>>,
@@ -94,6 +97,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
              which `kvarchive keygen FILE` prints, or decline that with --unencrypted",
         ));
     }
+    let queue_bytes_max = queue_bytes(memory_bytes()?);
     let encryption = Encryption::new(&args.recipient)?;
     let tls = load_tls(args)?;
     let target = Target::create(&args.target)?;
@@ -135,7 +139,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let options = options.with_cluster_id(cluster.id).with_origin(cluster.origin);
     let addresses = Mutex::new(args.endpoints.clone());
     let keep = args.keep;
-    let archiver = Arc::new(Archiver { cluster, target, encryption, keep, addresses, state });
+    let archiver =
+        Arc::new(Archiver { cluster, target, encryption, keep, queue_bytes_max, addresses, state });
     let (queue, queued) = mpsc::channel();
     let driver = new_driver(&args.endpoints, &options)?;
     let follower = Follower::new(&archiver, driver, queue, end, position, args.interval);
@@ -146,6 +151,21 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let followed = follower.run();
     let flushed = wait_for_uploads(&archiver);
     followed.and(flushed)
+}
+
+/// Returns the memory that this process may use. Fails if that is less than an archiver needs.
+fn memory_bytes() -> Result<u64, Failure> {
+    match cli::memory_limit() {
+        Some((bytes, source)) if bytes < MEMORY_BYTES_MIN => {
+            Err(Exit::Config.with_message(format!(
+                "an archiver needs {} of memory, but {source} is {}",
+                ByteSize(MEMORY_BYTES_MIN),
+                ByteSize(bytes)
+            )))
+        }
+        Some((bytes, _)) => Ok(bytes),
+        None => Ok(u64::MAX),
+    }
 }
 
 /// Installs handlers for SIGTERM and SIGINT that set `MUST_STOP`. SIGHUP is left alone, so that

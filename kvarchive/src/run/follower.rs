@@ -13,9 +13,7 @@ use super::steady_clock::SteadyClock;
 use super::trouble::Trouble;
 use super::{Archiver, fail_if_refused, must_stop, pause, rolled_back};
 use crate::failure::{Exit, Failure};
-use crate::limits::{
-    LAG_WARNING_AFTER, POLL_INTERVAL, QUEUE_BYTES_MAX, SPARED_DISK_PAUSE, idle_interval,
-};
+use crate::limits::{LAG_WARNING_AFTER, POLL_INTERVAL, SPARED_DISK_PAUSE, idle_interval};
 use crate::name::{LogName, Name};
 use crate::object::{self, Sealed};
 use crate::{log, time};
@@ -114,7 +112,7 @@ impl<'a> Follower<'a> {
     /// how long to wait before the next call.
     fn read_page(&mut self) -> Result<Duration, Failure> {
         let queued_bytes = self.archiver.state.lock().queued_bytes;
-        if QUEUE_BYTES_MAX <= queued_bytes {
+        if self.archiver.queue_bytes_max <= queued_bytes {
             self.queue_trouble.failed(
                 "the target is too slow, so the log is not read for now. If the nodes drop it \
                  meanwhile, the archive gets a gap",

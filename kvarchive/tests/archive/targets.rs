@@ -27,6 +27,13 @@ fn a_mistyped_url_is_not_taken_for_a_directory() {
 }
 
 #[test]
+fn an_archiver_refuses_to_start_with_less_memory_than_it_needs() {
+    let archive = Archive::unencrypted();
+    let run = archive.shell("ulimit -d 130048; kvarchive run --unencrypted $target");
+    run.expect_code(78).expect_output(&["needs 128.0 MiB of memory"]);
+}
+
+#[test]
 fn a_bucket_is_written_pruned_and_read_but_only_with_the_right_credentials() {
     if host::lacks("s3", "a_bucket_is_written_pruned_and_read") {
         return;
