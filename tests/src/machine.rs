@@ -202,13 +202,20 @@ impl Drop for Machine {
 }
 
 /// Returns the shell code blocks of the pages for operators in docs/operate, in order. The second
-/// block is meant to be run once on each of a cluster's three machines.
+/// block is meant to be run once on each of a cluster's three machines. The drill at the end of
+/// backup.md is left out, because it builds a cluster of its own.
+///
+/// # Panics
+///
+/// Panics if that page has no drill.
 pub fn operate_md() -> Vec<&'static str> {
+    let backup = include_str!("../../docs/operate/backup.md");
+    let (backup, _) = backup.split_once("\n## The drill\n").expect("the heading exists");
     let pages = [
         include_str!("../../docs/operate/install.md"),
         include_str!("../../docs/operate/members.md"),
         include_str!("../../docs/operate/upgrade.md"),
-        include_str!("../../docs/operate/backup.md"),
+        backup,
         include_str!("../../docs/operate/monitoring.md"),
         include_str!("../../docs/operate/access.md"),
     ];

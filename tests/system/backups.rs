@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tests::cli::LONG_TIMEOUT;
 use tests::dumps::Dumps;
+use tests::machine::blocks_under;
 use tests::raw::Raw;
 use tests::{Cluster, CommandOutput, programs, unique};
 use wire::{Op, Reply, Request, SessionId, WriteId};
@@ -305,8 +306,7 @@ fn the_backup_script_deletes_old_backups_only_after_a_new_one_succeeds() {
 
 #[test]
 fn the_documented_disaster_recovery_drill_succeeds() {
-    let blocks = include_str!("../../docs/operate/drill.md").split("```sh\n").skip(1);
-    let script: String = blocks.filter_map(|rest| rest.split("```").next()).collect();
+    let script = blocks_under(include_str!("../../docs/operate/backup.md"), "The drill").concat();
     let ran = bash(
         unique::directory().path(),
         &script.replace("127.0.0.1", &unique::loopback().to_string()),
