@@ -15,6 +15,7 @@ use crate::table::{Row, Section, losses, table};
 use crate::{chart, etcd, probe};
 
 const PAGE: &str = "docs/performance.md";
+const FIGURES: &str = "tests/bench/FIGURES.md";
 const SUMMARY_CHART: &str = "docs/summary.svg";
 const GROWTH_CHART: &str = "docs/growth.svg";
 
@@ -99,8 +100,11 @@ impl Report<'_> {
         let stores = &self.options.stores;
         let summary = table(self.rows.iter().filter(|row| row.in_readme), stores, Row::cell);
         replace("README.md", "figures", &format!("{summary}\n{}", self.caption()))?;
+        replace(FIGURES, "caption", &self.caption())?;
         for (name, text) in self.sections() {
-            replace(PAGE, &name, &text)?;
+            let is_on_page = name == "run" || name == marker(Section::SteadyState);
+            let file = if is_on_page { PAGE } else { FIGURES };
+            replace(file, &name, &text)?;
         }
         chart::draw_summary(&self.rows, &in_repository(SUMMARY_CHART))?;
         chart::draw_growth(&self.rows, &in_repository(GROWTH_CHART))
