@@ -59,7 +59,10 @@ pub(crate) fn reading(
     match mode {
         Mode::Raw => out.write_all(&value.value),
         Mode::Table | Mode::Plain => writeln!(out, "{}", escape(&value.value)),
-        Mode::Json | Mode::Jsonl => document(out, &json::Found::new(key, value, reading.position)),
+        Mode::Json | Mode::Jsonl => {
+            let pair = json::Pair::new(key, Some(&value.value));
+            document(out, &json::Item::new(pair, value, Some(reading.position)))
+        }
     }
 }
 
@@ -223,7 +226,8 @@ impl Items {
     ) -> io::Result<()> {
         match self.mode {
             Mode::Json | Mode::Jsonl => records.iter().try_for_each(|record| {
-                document(out, &json::Record::new(record, self.keys_only, None))
+                let pair = json::Pair::of(record, self.keys_only);
+                document(out, &json::Record::new(pair, record, None))
             }),
             _ => self.write(out, records),
         }
@@ -238,9 +242,10 @@ impl Items {
             Mode::Plain | Mode::Raw => items.iter().try_for_each(|item| {
                 writeln!(out, "{}\t{}", escape(&item.key), escape(&item.value))
             }),
-            Mode::Json | Mode::Jsonl => items
-                .iter()
-                .try_for_each(|item| document(out, &json::Item::new(item, self.keys_only))),
+            Mode::Json | Mode::Jsonl => items.iter().try_for_each(|item| {
+                let pair = json::Pair::of(item, self.keys_only);
+                document(out, &json::Item::new(pair, item, None))
+            }),
         }
     }
 

@@ -44,7 +44,9 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
 
 fn write_line(out: &mut Vec<u8>, record: &KeyRecord, settings: &Settings) -> io::Result<()> {
     match settings.mode {
-        Mode::Json | Mode::Jsonl => document(out, &json::Item::new(record, false)),
+        Mode::Json | Mode::Jsonl => {
+            document(out, &json::Item::new(json::Pair::of(record, false), record, None))
+        }
         _ => lines::write(out, &record.key, &record.value, Expiry::of(record)),
     }
 }

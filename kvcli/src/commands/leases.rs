@@ -7,9 +7,8 @@ use std::time::Duration;
 use clerk::ClerkError;
 use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
 use cli::escape;
-use documents::{Granted, LeaseFields};
-use serde::Serialize;
-use wire::{LeaseId, LeaseOp, LeaseStatus, Op, WriteError};
+use documents::{Granted, ListedLease};
+use wire::{LeaseId, LeaseOp, Op, WriteError};
 
 use crate::client;
 use crate::client::interrupts::Interrupts;
@@ -145,45 +144,22 @@ fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
 
 fn list(settings: &Settings) -> Result<(), Failure> {
     let leases = clerk(settings)?.leases().map_err(request_failure)?;
-    let shown: Vec<Listed> = leases.iter().map(Listed::new).collect();
+    let shown: Vec<ListedLease> =
+        leases.iter().map(|lease| ListedLease::new(lease, Holder::of(lease).document())).collect();
     let time = |ms: u64| compact_duration(Duration::from_millis(ms));
-    let rows = shown.iter().map(|lease| {
-        let [user, host, since] = lease.holder.cells();
+    let rows = leases.iter().map(|lease| {
+        let [user, host, since] = Holder::of(lease).cells();
         [
             lease.lease.to_string(),
             time(lease.ttl_ms),
             time(lease.remaining_ms),
-            lease.keys.to_string(),
+            lease.key_count.to_string(),
             user,
             host,
             since,
         ]
     });
     say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows))
-}
-
-#[derive(Serialize)]
-struct Listed {
-    #[serde(flatten)]
-    lease: LeaseFields,
-    ttl_ms: u64,
-    remaining_ms: u64,
-    keys: u64,
-    #[serde(flatten)]
-    holder: Holder,
-}
-
-impl Listed {
-    fn new(status: &clerk::Listed<LeaseStatus>) -> Listed {
-        let LeaseStatus { lease, ttl_ms, remaining_ms, key_count } = status.item;
-        Listed {
-            lease: lease.into(),
-            ttl_ms,
-            remaining_ms,
-            keys: key_count,
-            holder: Holder::of(status),
-        }
-    }
 }
 
 fn ms(time: Duration) -> u64 {

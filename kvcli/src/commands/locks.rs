@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clerk::internal::{Driver, KeepAlive};
 use clerk::{ClerkError, LockClaim};
 use cli::escape;
+use documents::ListedClaim;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;
@@ -16,7 +17,7 @@ use crate::client::interrupts::{Interrupts, terminating_signals};
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{LockArgs, Mode, compact_duration};
 use crate::failure::{Failure, request_failure};
-use crate::output::{self, document, holder, json, say};
+use crate::output::{self, document, holder, say};
 use crate::supervisor::{AfterSignal, Order, Supervised, caught_signals};
 
 const COLUMNS: [&str; 9] =
@@ -268,7 +269,10 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
     for claim in &mut claims {
         claim.item.name.drain(..settings.namespace.prefix().len());
     }
-    let shown: Vec<Listed<'_>> = claims.iter().map(Listed::new).collect();
+    let shown: Vec<ListedClaim<'_>> = claims
+        .iter()
+        .map(|claim| ListedClaim::new(claim, holder::Holder::of(claim).document()))
+        .collect();
     let rows = claims.iter().map(|claim| {
         let state = match (claim.cache, claim.held) {
             (true, _) => "cached",
@@ -295,36 +299,4 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
 #[derive(Serialize)]
 struct Held {
     token: u64,
-}
-
-#[derive(Serialize)]
-struct Listed<'a> {
-    #[serde(flatten)]
-    name: json::Pair<'a>,
-    token: u64,
-    held: bool,
-    shared: bool,
-    cache: bool,
-    remaining_ms: u64,
-    #[serde(flatten)]
-    lease: documents::LeaseFields,
-    #[serde(flatten)]
-    holder: holder::Holder,
-}
-
-impl Listed<'_> {
-    fn new(claim: &clerk::Listed<LockClaim>) -> Listed<'_> {
-        let LockClaim { name, token, shared, held, cache, lease } = &claim.item;
-        let name = json::Pair::new(name, None);
-        Listed {
-            name,
-            token: token.0,
-            held: *held,
-            shared: *shared,
-            cache: *cache,
-            remaining_ms: lease.remaining_ms,
-            lease: lease.lease.into(),
-            holder: holder::Holder::of(claim),
-        }
-    }
 }

@@ -7,7 +7,7 @@ use clerk::internal::requests;
 use clerk::{RangeRead, Transacted};
 use cli::escape;
 use cli::words::quote;
-use serde::Serialize;
+use documents::Deleted;
 use wire::OwnedOp;
 
 use crate::client;
@@ -18,18 +18,6 @@ use crate::commands::scans::{self, Streamed};
 use crate::failure::{Failure, request_failure};
 use crate::input::question;
 use crate::output::{document, key_count, say, warn};
-
-#[derive(Serialize)]
-struct Deleted {
-    deleted: u64,
-    /// The number of matching keys, even with `--dry-run`.
-    keys: u64,
-    position: u64,
-    /// Whether the key history has the deleted keys, so that `revert` can restore them. Missing if
-    /// that is not known.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revertible: Option<bool>,
-}
 
 pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failure> {
     let prefix = args.prefix.as_deref().unwrap_or_default();
@@ -70,7 +58,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         (deleted > 0).then(|| history::can_undo(prefix.as_bytes(), position, settings)).flatten();
     say(|out| match settings.mode {
         Mode::Json | Mode::Jsonl => {
-            document(out, &Deleted { deleted, keys, position: position.0, revertible })
+            document(out, &Deleted { deleted, keys: Some(keys), position: position.0, revertible })
         }
         Mode::Table => writeln!(out, "{} {done}", key_count(keys)),
         Mode::Plain | Mode::Raw => writeln!(out, "{keys}"),

@@ -13,7 +13,7 @@ use clerk::{AccessToken, ClerkError};
 use cli::words::quote;
 use cli::{UnnamedFile, escape};
 use data_encoding::HEXLOWER;
-use documents::text_or_base64;
+use documents::ListedRole;
 use serde::Serialize;
 use tempfile::{NamedTempFile, TempPath};
 use wire::limits::NAME_LEN_MAX;
@@ -388,26 +388,13 @@ struct Listed<'a> {
     roles: Vec<ListedRole<'a>>,
 }
 
-#[derive(Serialize)]
-struct ListedRole<'a> {
-    role: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prefix: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prefix_b64: Option<String>,
-}
-
 impl<'a> Listed<'a> {
     fn new(user: &'a User) -> Listed<'a> {
-        let role = |grant: &'a Grant| {
-            let (prefix, prefix_b64) = text_or_base64(&grant.prefix);
-            ListedRole { role: grant.role.name(), prefix, prefix_b64 }
-        };
         Listed {
             name: &user.name,
             token: !user.tokens.is_empty(),
             tokens: user.tokens.len(),
-            roles: user.grants.iter().map(role).collect(),
+            roles: user.grants.iter().map(ListedRole::new).collect(),
         }
     }
 }

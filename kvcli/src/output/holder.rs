@@ -3,9 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use cli::escape;
-use serde::Serialize;
+use documents::Start;
 
-#[derive(Serialize)]
 pub(crate) struct Holder {
     user: Option<String>,
     host: Option<String>,
@@ -25,6 +24,11 @@ impl Holder {
             host: listed.host.clone(),
             since: listed.age.map(since),
         }
+    }
+
+    /// Returns the holder's fields in JSON output.
+    pub(crate) fn document(self) -> documents::Holder {
+        documents::Holder { user: self.user, host: self.host, start: Start::Since(self.since) }
     }
 
     /// Formats the holder for the end of a sentence: `, by ann, from 10.0.0.7, since ...`.

@@ -3,8 +3,7 @@
 
 use clerk::Tried;
 use clerk::internal::{Overview, role_name};
-use documents::LeaseFields;
-pub(crate) use documents::{Pair, Record};
+pub(crate) use documents::{Event, Item, Pair, Record};
 use serde::Serialize;
 use wire::{HistoryStatus, MemberRole, NodeStatus, WriteOutcome};
 
@@ -45,70 +44,6 @@ impl Written {
     }
 }
 
-/// The result of a get. Bytes that are not UTF-8 are in base 64, in a field of their own.
-#[derive(Serialize)]
-pub(crate) struct Found<'a> {
-    #[serde(flatten)]
-    pair: Pair<'a>,
-    version: u64,
-    modified: u64,
-    position: u64,
-    #[serde(flatten)]
-    lease: Option<Lease>,
-}
-
-/// The lease of a key.
-#[derive(Serialize)]
-struct Lease {
-    #[serde(flatten)]
-    id: LeaseFields,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    remaining_ms: Option<u64>,
-}
-
-impl Lease {
-    fn of(record: &wire::KeyRecord) -> Option<Lease> {
-        Some(Lease { id: record.lease?.into(), remaining_ms: record.remaining_ms })
-    }
-}
-
-impl<'a> Found<'a> {
-    pub(crate) fn new(
-        key: &'a [u8],
-        value: &'a wire::KeyRecord,
-        position: raft::Index,
-    ) -> Found<'a> {
-        let version = value.version;
-        let modified = value.modified.0;
-        let lease = Lease::of(value);
-        Found {
-            pair: Pair::new(key, Some(&value.value)),
-            version,
-            modified,
-            position: position.0,
-            lease,
-        }
-    }
-}
-
-/// A key with its value and metadata, in the output of a scan.
-#[derive(Serialize)]
-pub(crate) struct Item<'a> {
-    #[serde(flatten)]
-    pair: Pair<'a>,
-    version: u64,
-    modified: u64,
-    #[serde(flatten)]
-    lease: Option<Lease>,
-}
-
-impl<'a> Item<'a> {
-    pub(crate) fn new(item: &'a wire::KeyRecord, keys_only: bool) -> Item<'a> {
-        let pair = Pair::new(&item.key, (!keys_only).then_some(&item.value));
-        Item { pair, version: item.version, modified: item.modified.0, lease: Lease::of(item) }
-    }
-}
-
 /// The status of the key history: how far back it reaches, its size and its limits.
 #[derive(Serialize)]
 pub(crate) struct History {
@@ -133,36 +68,6 @@ impl From<HistoryStatus> for History {
 pub(crate) struct Compacted {
     pub(crate) compacted: u64,
     pub(crate) position: u64,
-}
-
-/// An event of `watch` or `history`. Events without a key mark the start and end of the list of
-/// existing keys.
-#[derive(Default, Serialize)]
-pub(crate) struct Event<'a> {
-    event: &'static str,
-    #[serde(flatten)]
-    pair: Option<Pair<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u64>,
-    position: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    age_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time_ms: Option<u64>,
-}
-
-impl<'a> Event<'a> {
-    pub(crate) fn new(event: &'static str, position: raft::Index) -> Event<'a> {
-        Event { event, position: position.0, ..Event::default() }
-    }
-
-    pub(crate) fn dated(self, age_ms: Option<u64>, time_ms: Option<u64>) -> Event<'a> {
-        Event { age_ms, time_ms, ..self }
-    }
-
-    pub(crate) fn of_key(self, key: &'a [u8], version: u64, value: Option<&'a [u8]>) -> Event<'a> {
-        Event { pair: Some(Pair::new(key, value)), version: Some(version), ..self }
-    }
 }
 
 /// The log position up to which a watch has reported all changes.

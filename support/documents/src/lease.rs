@@ -22,12 +22,6 @@ impl From<LeaseId> for LeaseFields {
     }
 }
 
-impl fmt::Display for LeaseFields {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lease.fmt(f)
-    }
-}
-
 /// A lease's id in a JSON request, given as a number or a string. It is not an untagged enum,
 /// because serde would then buffer a value of the wrong type, however large, before rejecting it.
 pub(crate) struct GivenLease(pub(crate) LeaseId);

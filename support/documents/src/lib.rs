@@ -2,13 +2,17 @@
 //! added, but none removed.
 
 mod bytes; // keys and values as text or base 64
+mod changes; // events, and the deletion of a prefix
 mod lease; // the ids of leases
+mod listed; // leases, locks and roles in lists
 mod record; // a key with its value
 mod txn_request; // parses a transaction
 mod txn_result; // the outcome and the reads of a transaction
 
 pub use bytes::{bytes, from_base64, text_or_base64};
+pub use changes::{Deleted, Event};
 pub use lease::{Granted, LeaseFields};
-pub use record::{Pair, Record};
+pub use listed::{Holder, ListedClaim, ListedLease, ListedRole, Start};
+pub use record::{Item, Pair, Record};
 pub use txn_request::{TxnError, TxnRequest};
 pub use txn_result::{TxnResult, explain};

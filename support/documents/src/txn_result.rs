@@ -3,7 +3,7 @@
 use serde::Serialize;
 use wire::{RangePage, WriteError, WriteOutcome, Written};
 
-use crate::Record;
+use crate::{Pair, Record};
 
 /// The result of a transaction, as `kvcli -o json txn` and `POST /txn` report it.
 #[derive(Default, Serialize)]
@@ -53,7 +53,7 @@ impl<'a> TxnResult<'a> {
 }
 
 fn records_of(page: &RangePage) -> Vec<Record<'_>> {
-    page.records.iter().map(|record| Record::new(record, false, None)).collect()
+    page.records.iter().map(|record| Record::new(Pair::of(record, false), record, None)).collect()
 }
 
 /// Returns the message that tells a user why a step of a transaction could not be executed.

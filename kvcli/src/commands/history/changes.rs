@@ -168,10 +168,8 @@ impl Printer<'_> {
         self.first.get_or_insert(row.position);
         if matches!(self.mode, Mode::Json | Mode::Jsonl) {
             let event = json::Event::new(row.event, row.position).dated(row.age_ms, row.wall_ms);
-            return document(
-                &mut self.out,
-                &event.of_key(&row.key, row.version, row.value.as_deref()),
-            );
+            let pair = json::Pair::new(&row.key, row.value.as_deref());
+            return document(&mut self.out, &event.of_key(pair, row.version));
         }
         let position = row.position.0.to_string();
         let version = row.version.to_string();

@@ -123,7 +123,8 @@ pub(crate) fn get(
         ([_], None, _) => Ok(()),
         ([_], Some(record), Mode::Json | Mode::Jsonl) => {
             let keys_only = false;
-            document(out, &json::Record::new(record, keys_only, Some(position)))
+            let pair = json::Pair::of(record, keys_only);
+            document(out, &json::Record::new(pair, record, Some(position)))
         }
         ([key], Some(record), mode) => {
             let value = Some(record.clone());

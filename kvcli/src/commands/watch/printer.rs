@@ -59,7 +59,9 @@ impl Printer {
                 output::document(
                     &mut out,
                     &match key {
-                        Some(key) => document.of_key(key.name, key.version, key.value),
+                        Some(key) => {
+                            document.of_key(json::Pair::new(key.name, key.value), key.version)
+                        }
                         None => document,
                     },
                 )?;

@@ -1,7 +1,7 @@
 //! Builds the HTTP responses to writes that the cluster has executed, and to requests for the state
 //! of a lock.
 
-use documents::{Granted, LeaseFields, TxnResult};
+use documents::{Deleted, Granted, LeaseFields, TxnResult};
 use raft::Index;
 use serde::Serialize;
 use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, Written};
@@ -21,12 +21,6 @@ pub(crate) enum Subject {
     NewClaim(NewLease),
     /// A lease's renewal or revocation, or a lock's release. On success the response has no body.
     Other,
-}
-
-#[derive(Serialize)]
-struct Deleted {
-    deleted: u32,
-    position: u64,
 }
 
 #[derive(Serialize)]
@@ -53,7 +47,9 @@ pub(super) fn written(
         (_, WriteOutcome::Incremented { sum, .. }) => Response::text("200 OK", sum.to_string()),
         (Subject::Key { has_condition: false }, WriteOutcome::NotFound) => no_such_key(),
         (Subject::Prefix, WriteOutcome::Decided { deleted, .. }) => {
-            Response::json("200 OK", &Deleted { deleted, position: position.0 })
+            let deleted = u64::from(deleted);
+            let result = Deleted { deleted, keys: None, position: position.0, revertible: None };
+            Response::json("200 OK", &result)
         }
         (Subject::NewLease, _) => {
             let lease = LeaseId::granted_at(position).into();
