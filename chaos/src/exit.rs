@@ -1,7 +1,6 @@
 //! The exit codes of commands, which scripts rely on, and the errors that lead to them.
 
-use std::process::ExitCode;
-use std::{fmt, io};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -34,18 +33,19 @@ pub(crate) enum Exit {
     ClosedPipe = 141,
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> ExitCode {
-        ExitCode::from(exit as u8)
+impl From<Exit> for u8 {
+    fn from(exit: Exit) -> u8 {
+        exit as u8
     }
 }
 
-/// The reason why a command failed.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) exit: Exit,
-    message: String,
+impl cli::OutputExit for Exit {
+    const OUTPUT_FAILED: Exit = Exit::Io;
+    const CLOSED_PIPE: Exit = Exit::ClosedPipe;
 }
+
+/// The reason why a command failed.
+pub(crate) type Failure = cli::Failure<Exit>;
 
 impl Exit {
     /// Returns the verdict that reports show for this exit code, such as `passed`.
@@ -70,32 +70,7 @@ impl Exit {
 
     /// Returns a failure with this exit code.
     pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
-        Failure { exit: self, message: message.to_string() }
-    }
-}
-
-impl Failure {
-    /// Combines failures into one with the exit code of the first, or `None` if there are none.
-    pub(crate) fn of_all(failures: Vec<Failure>) -> Option<Failure> {
-        let first = failures.first()?.exit;
-        let mut words: Vec<String> = failures.iter().map(Failure::to_string).collect();
-        words.dedup();
-        Some(first.with_message(words.join("; ")))
-    }
-}
-
-/// Treats an I/O error as a failure to write the command's output.
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Failure {
-        let exit =
-            if error.kind() == io::ErrorKind::BrokenPipe { Exit::ClosedPipe } else { Exit::Io };
-        exit.with_message(format!("cannot write the output: {error}"))
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        Failure::new(self, message)
     }
 }
 

@@ -23,26 +23,21 @@ mod system; // other systems than kvraft
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
+use cli::Program;
 use command_line::{Cli, Command};
 use exit::{Exit, Failure};
 
 /// Runs the `chaos` command that the process's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
-    cli::exit_70_on_panic(print_error);
     interrupt::respect_nohup();
-    if let Some(exit) = cli::write_pages_if_asked(Cli::command, Exit::Usage as u8) {
-        return exit;
-    }
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
-        Err(error) => {
-            let exit = if error.use_stderr() { Exit::Usage } else { Exit::Passed };
-            let _ = error.print(); // a closed output is no error
-            return exit.into();
-        }
-    };
-    let outcome = match cli.command {
+    let program =
+        Program { definition: Cli::command, usage_code: Exit::Usage.into(), report: print_error };
+    program.parse_and_run(None, |cli: Cli| run_command(cli.command).map(u8::from))
+}
+
+fn run_command(command: Command) -> Result<Exit, Failure> {
+    match command {
         Command::Check(args) => check::check(&args),
         Command::Lab(args) => lab::lab(&args),
         Command::Run(args) => run::run(&args),
@@ -52,15 +47,7 @@ pub fn main() -> ExitCode {
         Command::Sim(args) => sim::sim(&args),
         Command::Story(args) => story::story(args),
         Command::Manual(command) => manual::run(command),
-    };
-    outcome.unwrap_or_else(|failure| complain(&failure)).into()
-}
-
-fn complain(failure: &Failure) -> Exit {
-    if failure.exit != Exit::ClosedPipe {
-        print_error(&failure.to_string());
     }
-    failure.exit
 }
 
 fn print_error(message: &str) {

@@ -1,6 +1,6 @@
 //! The errors that end a command, and their exit codes.
 
-use std::io;
+use std::fmt;
 
 /// An exit code. The numbers mean the same as for `kvcli`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,24 +24,21 @@ pub(crate) enum Exit {
 }
 
 impl Exit {
-    pub(crate) fn with_message(self, message: impl Into<String>) -> Failure {
-        Failure { exit: self, message: message.into() }
+    pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
+        Failure::new(self, message)
     }
+}
+
+impl From<Exit> for u8 {
+    fn from(exit: Exit) -> u8 {
+        exit as u8
+    }
+}
+
+impl cli::OutputExit for Exit {
+    const OUTPUT_FAILED: Exit = Exit::Local;
+    const CLOSED_PIPE: Exit = Exit::ClosedPipe;
 }
 
 /// An error for the user, with the exit code that it causes.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub(crate) struct Failure {
-    pub(crate) exit: Exit,
-    pub(crate) message: String,
-}
-
-impl Failure {
-    /// Converts an error of writing to standard output.
-    pub(crate) fn of_output(error: io::Error) -> Failure {
-        let is_closed = error.kind() == io::ErrorKind::BrokenPipe;
-        let exit = if is_closed { Exit::ClosedPipe } else { Exit::Local };
-        exit.with_message(format!("cannot write the output: {error}"))
-    }
-}
+pub(crate) type Failure = cli::Failure<Exit>;

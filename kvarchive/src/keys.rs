@@ -148,5 +148,5 @@ pub(crate) fn generate(path: &Path) -> Result<(), Failure> {
         "{shown} has the private key. Nothing can be restored without it, so keep a copy away \
          from the cluster's machines"
     ));
-    writeln!(io::stdout(), "{public}").map_err(Failure::of_output)
+    writeln!(io::stdout(), "{public}").map_err(Failure::from)
 }

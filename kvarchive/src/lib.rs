@@ -28,35 +28,30 @@ mod time; // wall times
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
-use failure::Exit;
+use clap::CommandFactory as _;
+use cli::Program;
+use failure::{Exit, Failure};
 use options::Command;
 
 /// Runs `kvarchive` with the arguments of this process.
 pub fn main() -> ExitCode {
-    cli::exit_70_on_panic(|message| log(message));
-    if let Some(exit) = cli::write_pages_if_asked(Command::command, Exit::Usage as u8) {
-        return exit;
-    }
-    let definition = Command::command();
-    let flags = definition.get_subcommands().flat_map(clap::Command::get_arguments);
-    let known: Vec<_> = flags.filter_map(|flag| flag.get_env()?.to_str()).collect();
-    for warning in cli::unknown_variables("KVARCHIVE_", &known) {
-        log(warning);
-    }
-    let result = match Command::parse() {
+    let program = Program {
+        definition: Command::command,
+        usage_code: Exit::Usage.into(),
+        report: |message| log(message),
+    };
+    program.parse_and_run(Some("KVARCHIVE_"), |command| run_command(command).map(|()| 0))
+}
+
+fn run_command(command: Command) -> Result<(), Failure> {
+    match command {
         Command::Run(args) => run::run(&args),
         Command::Status(args) => commands::status::run(&args),
         Command::Verify(args) => commands::verify::run(&args),
         Command::Changes(args) => commands::changes::run(&args),
         Command::Extract(args) => commands::extract::run(&args),
         Command::Keygen(args) => keys::generate(&args.file),
-    };
-    let Err(failure) = result else { return ExitCode::SUCCESS };
-    if failure.exit != Exit::ClosedPipe {
-        log(&failure);
     }
-    ExitCode::from(failure.exit as u8)
 }
 
 /// Writes a line to standard error.

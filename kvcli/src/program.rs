@@ -3,23 +3,28 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use cli::Program;
+
 use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings_files::SettingsFiles;
 use crate::command_line::sources;
 use crate::command_line::{self, Cli, Command, Global, Mode, parse};
 use crate::{commands, demo, exit, output, shell, supervisor};
 
+const PROGRAM: Program =
+    Program { definition: command_line::definition, usage_code: exit::USAGE, report: report_bug };
+
 /// Runs `kvcli` with the arguments of this process.
 pub fn main() -> ExitCode {
-    cli::exit_70_on_panic(report_bug);
+    PROGRAM.run(run_command)
+}
+
+fn run_command() -> u8 {
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.first().is_some_and(|name| name == supervisor::NAME) {
-        return ExitCode::from(exit::report(supervisor::main(&words[1..]), Mode::Plain));
+        return exit::report(supervisor::main(&words[1..]), Mode::Plain);
     }
-    if let Some(exit) = cli::write_pages_if_asked(command_line::definition, exit::USAGE) {
-        return exit;
-    }
-    ExitCode::from(match parse::parse(&words) {
+    match parse::parse(&words) {
         // The demo starts its own cluster, so it needs no settings.
         Ok(Cli { command: Command::Demo(args), .. }) => demo::run(&args, shell::run_in_demo),
         Ok(cli) => {
@@ -38,7 +43,7 @@ pub fn main() -> ExitCode {
             })
         }
         Err(error) => exit::report_parse_error(&error, &words, exit::error_mode(None, None)),
-    })
+    }
 }
 
 /// Returns a warning if `KVCLI_ENDPOINTS`, which the user may have forgotten, overrides different
@@ -65,8 +70,7 @@ mod tests {
     fn a_panic_exits_with_code_70_and_is_reported_as_a_bug() {
         const CHILD: &str = "KVCLI_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
-            cli::exit_70_on_panic(super::report_bug);
-            panic!("as this test wants it");
+            super::PROGRAM.run(|| panic!("as this test wants it"));
         }
         let mut again = Command::new(std::env::current_exe().unwrap());
         again

@@ -27,9 +27,11 @@ mod users; // callers and their clients of the cluster
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
+use cli::{Failure, Program};
 
-// Exit codes, the same as those of `kvnode`.
+const IMPORT_FAILED: u8 = 1;
+// The other exit codes are the same as those of `kvnode`.
 const USAGE: u8 = 64;
 const TRY_AGAIN: u8 = 75;
 const CONFIG: u8 = 78;
@@ -37,34 +39,27 @@ const CONFIG: u8 = 78;
 /// The entry point of `kvetcd`. Runs the subcommand `import` if it is given, and otherwise serves
 /// as a gateway until SIGTERM or SIGINT.
 pub fn main() -> ExitCode {
-    if let Some(exit) = cli::write_pages_if_asked(options::Options::command, USAGE) {
-        return exit;
-    }
-    let flags = options::Options::command();
-    let flags = flags.get_subcommands().chain([&flags]).flat_map(clap::Command::get_arguments);
-    let known: Vec<_> = flags.filter_map(|flag| flag.get_env()?.to_str()).collect();
-    for warning in cli::unknown_variables("KVETCD_", &known) {
-        log(warning);
-    }
-    let options = match options::Options::try_parse() {
-        Ok(options) => options,
-        Err(error) => {
-            let _ = error.print();
-            return if error.use_stderr() { USAGE.into() } else { ExitCode::SUCCESS };
-        }
+    let program = Program {
+        definition: options::Options::command,
+        usage_code: USAGE,
+        report: |message| log(message),
     };
+    program.parse_and_run(Some("KVETCD_"), |options| run_command(options).map(|()| 0))
+}
+
+fn run_command(options: options::Options) -> Result<(), Failure<u8>> {
     if let Some(options::Command::Import(options)) = options.command {
-        let Err(error) = import::run(&options) else { return ExitCode::SUCCESS };
-        log(errors::explain(&format!("{error:#}")));
-        return ExitCode::FAILURE;
+        return import::run(&options)
+            .map_err(|error| Failure::new(IMPORT_FAILED, errors::explain(&format!("{error:#}"))));
     }
-    let Err(error) = server::run(options) else { return ExitCode::SUCCESS };
-    log(format_args!("{error:#}"));
-    match error.downcast_ref().map(std::io::Error::kind) {
-        Some(std::io::ErrorKind::AddrInUse) => TRY_AGAIN.into(),
-        _ if error.is::<gateway::Replaced>() => TRY_AGAIN.into(),
-        _ => CONFIG.into(),
-    }
+    server::run(options).map_err(|error| {
+        let exit = match error.downcast_ref().map(std::io::Error::kind) {
+            Some(std::io::ErrorKind::AddrInUse) => TRY_AGAIN,
+            _ if error.is::<gateway::Replaced>() => TRY_AGAIN,
+            _ => CONFIG,
+        };
+        Failure::new(exit, format_args!("{error:#}"))
+    })
 }
 
 /// Writes a log line to stderr. Client requests cannot trigger log lines, so there is no rate

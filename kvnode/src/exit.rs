@@ -1,7 +1,6 @@
 //! Exit codes, as in sysexits.h, and errors that carry one.
 
 use std::fmt;
-use std::process::ExitCode;
 
 /// The exit codes of `kvnode`. They are documented, and scripts and systemd units rely on them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,31 +18,22 @@ pub(crate) enum Exit {
 }
 
 /// An error with its exit code.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    pub(crate) exit: Exit,
-    pub(crate) error: anyhow::Error,
-}
+pub(crate) type Failure = cli::Failure<Exit>;
 
 impl Exit {
+    /// Returns a failure whose message has the error and its causes.
     pub(crate) fn with_error(self, error: impl Into<anyhow::Error>) -> Failure {
-        Failure { exit: self, error: error.into() }
+        self.with_message(format_args!("{:#}", error.into()))
     }
 
     pub(crate) fn with_message(self, message: impl fmt::Display) -> Failure {
-        Failure { exit: self, error: anyhow::anyhow!("{message}") }
+        Failure::new(self, message)
     }
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> ExitCode {
-        ExitCode::from(exit as u8)
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:#}", self.error)
+impl From<Exit> for u8 {
+    fn from(exit: Exit) -> u8 {
+        exit as u8
     }
 }
 
@@ -63,7 +53,7 @@ impl<T, E: Into<anyhow::Error>> OrExit<T> for Result<T, E> {
         exit: Exit,
         doing: impl FnOnce() -> C,
     ) -> Result<T, Failure> {
-        self.map_err(|error| Failure { exit, error: error.into().context(doing()) })
+        self.map_err(|error| exit.with_error(error.into().context(doing())))
     }
 }
 

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+use cli::Program;
 
 use crate::commands::{certs, dev, dump, found, init, recover, restore, run};
 use crate::config::file::{ConfigFile, run_flags};
@@ -12,26 +13,20 @@ use crate::config::{check, service, settings};
 use crate::exit::{Exit, Failure, warn};
 use crate::logs::logging;
 
+const PROGRAM: Program = Program {
+    definition: || crate::config::flags::definition(|flag| flag),
+    usage_code: Exit::Usage as u8,
+    report: logging::finish_with,
+};
+
 /// Runs `kvnode` with the arguments of this process.
 pub fn main() -> ExitCode {
-    cli::exit_70_on_panic(logging::finish_with);
-    let definition = || crate::config::flags::definition(|flag| flag);
-    if let Some(exit) = cli::write_pages_if_asked(definition, Exit::Usage as u8) {
-        return exit;
-    }
-    match run_command() {
-        Ok(exit) => {
-            logging::finish();
-            exit
-        }
-        Err(failure) => {
-            logging::finish_with(&failure.to_string());
-            failure.exit.into()
-        }
-    }
+    PROGRAM.run(|| {
+        run_command().inspect(|_| logging::finish()).unwrap_or_else(|failure| PROGRAM.fail(failure))
+    })
 }
 
-fn run_command() -> Result<ExitCode, Failure> {
+fn run_command() -> Result<u8, Failure> {
     for warning in unknown_variables() {
         warn(warning);
     }
@@ -46,11 +41,7 @@ fn run_command() -> Result<ExitCode, Failure> {
         Err(error) if error.use_stderr() && logging::is_journal() => {
             return Err(Exit::Usage.with_message(error.to_string().trim_start_matches("error: ")));
         }
-        Err(error) => {
-            // Nothing can be done if printing fails.
-            let _ = error.print();
-            return Ok(if error.use_stderr() { Exit::Usage.into() } else { ExitCode::SUCCESS });
-        }
+        Err(error) => return Ok(PROGRAM.print_usage(&error)),
     };
     if let Some(flags) = run_flags(&matches) {
         if matches!(cli.command, Some(Command::Config(_))) {
@@ -85,7 +76,7 @@ fn run_command() -> Result<ExitCode, Failure> {
         Some(Command::Restore(args)) => restore::restore(&args)?,
         Some(Command::Dump(args)) => dump::dump(&args)?,
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(0)
 }
 
 #[cfg(test)]
@@ -96,8 +87,7 @@ mod tests {
     fn a_panic_exits_with_code_70_and_is_reported_as_a_bug() {
         const CHILD: &str = "KVNODE_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
-            cli::exit_70_on_panic(super::logging::finish_with);
-            panic!("as this test wants it");
+            super::PROGRAM.run(|| panic!("as this test wants it"));
         }
         let mut again = Command::new(std::env::current_exe().unwrap());
         again

@@ -175,7 +175,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn new(parts: Parts) -> Result<Server, Failure> {
+    pub(crate) fn new(parts: Parts) -> Result<Server, Halt> {
         let Parts {
             mut node,
             cluster_id,
@@ -271,7 +271,7 @@ impl Server {
 
     /// Runs until a signal or an error stops the node, or until a member invites it to join with
     /// its new disk: returns that member.
-    pub(crate) fn run(mut self) -> Result<Option<Inviter>, Failure> {
+    pub(crate) fn run(mut self) -> Result<Option<Inviter>, Halt> {
         let mut events = Events::with_capacity(POLL_EVENTS_MAX);
         self.update_members(Instant::now());
         self.log_access();
@@ -730,10 +730,27 @@ fn watch(poll: &Poll, listeners: &mut [Listener], signals: &Signals) -> io::Resu
     poll.registry().try_clone()
 }
 
-impl From<NodeError> for Failure {
-    fn from(error: NodeError) -> Failure {
+/// The error that ends the event loop.
+#[derive(Debug)]
+pub(crate) enum Halt {
+    /// The node has found damage that it repairs when it starts again.
+    Damaged(Failure),
+    Failed(Failure),
+}
+
+impl From<Failure> for Halt {
+    fn from(failure: Failure) -> Halt {
+        Halt::Failed(failure)
+    }
+}
+
+impl From<NodeError> for Halt {
+    fn from(error: NodeError) -> Halt {
         let failure = fatal(&error);
-        if error.needs_restart() { failure.exit.with_error(error) } else { failure }
+        match error.needs_restart() {
+            true => Halt::Damaged(failure.exit.with_error(error)),
+            false => Halt::Failed(failure),
+        }
     }
 }
 

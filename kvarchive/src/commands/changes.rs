@@ -42,7 +42,7 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
     for stretch in catalog.stretches() {
         let listed = list(&mut reader, stretch, &bounds, &mut printer);
         reader.progress.clear();
-        printer.out.flush().map_err(Failure::of_output)?;
+        printer.out.flush().map_err(Failure::from)?;
         listed?;
         if bounds.since.from <= stretch.last && stretch.last < end {
             gaps.push(stretch.last.0.to_string());
@@ -130,8 +130,7 @@ fn list(
     replayer.advance(since, |_, _| Ok(()))?;
     // The rows would overwrite the progress line, and show the progress well enough.
     replayer.reader.progress.hide();
-    replayer
-        .advance(until, |replay, header| printer.print(replay, header).map_err(Failure::of_output))
+    replayer.advance(until, |replay, header| printer.print(replay, header).map_err(Failure::from))
 }
 
 struct Printer {

@@ -45,9 +45,9 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     match output.file {
         Some(file) => {
             file.finish().map_err(|error| file_failure(args, &error))?;
-            writeln!(io::stdout(), "{line}").map_err(Failure::of_output)
+            writeln!(io::stdout(), "{line}").map_err(Failure::from)
         }
-        None => writeln!(io::stderr(), "{line}").map_err(Failure::of_output),
+        None => writeln!(io::stderr(), "{line}").map_err(Failure::from),
     }
 }
 
@@ -107,7 +107,7 @@ fn extract(
     // `kvnode restore` refuses a backup from the future, which a wrong clock may have caused.
     let time_ms = time_ms.unwrap_or(u64::MAX).min(time::now_ms());
     let cannot_write = |error: io::Error| match error.kind() {
-        io::ErrorKind::BrokenPipe => Failure::of_output(error),
+        io::ErrorKind::BrokenPipe => Failure::from(error),
         _ => file_failure(args, &error.into()),
     };
     let written = replayer.replay.write_backup(time_ms, output);

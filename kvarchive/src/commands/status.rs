@@ -71,7 +71,7 @@ pub(super) fn conclude(reports: &[Report], args: &StatusArgs) -> Result<(), Fail
         true => serde_json::json!({ "clusters": reports }).to_string() + "\n",
         false => reports.iter().map(Report::text).collect::<Vec<_>>().join("\n"),
     };
-    io::stdout().write_all(text.as_bytes()).map_err(Failure::of_output)?;
+    io::stdout().write_all(text.as_bytes()).map_err(Failure::from)?;
     if let Some(damaged) = reports.iter().find(|report| !report.damage.is_empty()) {
         return Err(Exit::No.with_message(format!(
             "the archive of cluster {} is damaged. Put the objects back from a copy, or delete \

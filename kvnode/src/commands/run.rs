@@ -33,7 +33,9 @@ use crate::logs::audit_log::AuditLog;
 use crate::logs::logging;
 use crate::logs::logging::Log;
 use crate::server::signals::{OnHangup, Signals};
-use crate::server::{Certificates, Inviter, Parts, SelfCheck, Server, TlsMode, fatal, notify};
+use crate::server::{
+    Certificates, Halt, Inviter, Parts, SelfCheck, Server, TlsMode, fatal, notify,
+};
 
 /// A hash that no token has. It keeps access closed while the first admin's hash is unreadable.
 const HASH_OF_NO_TOKEN: TokenHash = TokenHash([0; 32]);
@@ -233,7 +235,8 @@ pub(crate) fn start(
         descriptors,
         memory,
         start: Instant::now(),
-    })?;
+    })
+    .map_err(|(Halt::Damaged(failure) | Halt::Failed(failure))| failure)?;
     if server.node().awaits_first_admin() {
         first_admin?;
     }
@@ -365,10 +368,9 @@ impl Started {
     fn run(self) -> Result<End, Failure> {
         let Started::Running { server, _lock } = self else { return Ok(End::Stopped) };
         match server.run() {
-            Err(failure) if failure.error.downcast_ref().is_some_and(NodeError::needs_restart) => {
-                Ok(End::Damaged(failure))
-            }
-            invited_by => Ok(invited_by?.map_or(End::Stopped, End::Invited)),
+            Ok(invited_by) => Ok(invited_by.map_or(End::Stopped, End::Invited)),
+            Err(Halt::Damaged(failure)) => Ok(End::Damaged(failure)),
+            Err(Halt::Failed(failure)) => Err(failure),
         }
     }
 }

@@ -498,11 +498,7 @@ pub(crate) fn definition(change: impl FnMut(Arg) -> Arg) -> clap::Command {
 
 /// Returns a warning for each `KVNODE_` variable that no subcommand reads.
 pub(crate) fn unknown_variables() -> Vec<String> {
-    fn known(command: &clap::Command) -> Vec<&str> {
-        let own = command.get_arguments().filter_map(|flag| flag.get_env()?.to_str());
-        own.chain(command.get_subcommands().flat_map(known)).collect()
-    }
-    cli::unknown_variables("KVNODE_", &known(&Cli::command()))
+    cli::unknown_option_variables("KVNODE_", &Cli::command())
 }
 
 /// Pairs of mutually exclusive groups of flags. If both groups are set, the stronger source wins:

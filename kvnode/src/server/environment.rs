@@ -9,11 +9,10 @@ use nix::time::{ClockId, clock_gettime};
 use node::turn::{Environment, Uptime, finish_work, turn};
 use node::{Node, NodeError};
 
-use super::Server;
 use super::connection::ListenerKind;
 use super::limits::{GAP_PASSES_MAX, POLL_AGAIN_AFTER};
 use super::slow_turns::{Step, Turn};
-use crate::exit::Failure;
+use super::{Halt, Server};
 
 /// The first half of the kernel's random id of this boot. Our systemd unit hides that file, and
 /// passes the id in a variable instead.
@@ -26,7 +25,7 @@ static BOOT_ID: LazyLock<Option<u64>> = LazyLock::new(|| {
 impl Server {
     /// Waits for events, then runs one event-loop turn. Returns the signal that stops the node, if
     /// there was one.
-    pub(crate) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Failure> {
+    pub(crate) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Halt> {
         self.take_events(events, self.until_next_turn(Instant::now()))?;
         let mut sockets = Sockets::new(self, events);
         turn(&mut sockets)?;
@@ -64,7 +63,7 @@ impl<'a> Sockets<'a> {
 }
 
 impl Environment for Sockets<'_> {
-    type Error = Failure;
+    type Error = Halt;
 
     fn node(&mut self) -> &mut Node {
         &mut self.server.node
@@ -96,7 +95,7 @@ impl Environment for Sockets<'_> {
         self.times.end_step(Step::Peers);
     }
 
-    fn catch_up(&mut self) -> Result<(), Failure> {
+    fn catch_up(&mut self) -> Result<(), Halt> {
         for _ in 0..GAP_PASSES_MAX {
             self.server.take_events(self.events, Duration::ZERO)?;
             if self.server.network.queues(ListenerKind::Peer).ready.is_empty() {
@@ -108,7 +107,7 @@ impl Environment for Sockets<'_> {
         Ok(())
     }
 
-    fn read_clients(&mut self) -> Result<(), Failure> {
+    fn read_clients(&mut self) -> Result<(), Halt> {
         // Clients that got their replies early in this turn may have sent new requests. These share
         // the next sync or round of reads.
         if self.now.elapsed() >= POLL_AGAIN_AFTER {

@@ -11,15 +11,14 @@ use mio::Events;
 use nix::poll::{PollFd, PollFlags, ppoll};
 use node::limits::GATHER_US_MAX;
 
-use super::Server;
 use super::connection::ListenerKind;
-use crate::exit::Failure;
+use super::{Halt, Server};
 
 impl Server {
     /// Reads further requests while writes keep arriving, so that one sync of the log covers a
     /// larger batch. If the batch is then smaller than the last one, waits for more: for half the
     /// time of the last sync at most.
-    pub(crate) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Failure> {
+    pub(crate) fn gather(&mut self, events: &mut Events, now: Instant) -> Result<(), Halt> {
         let Some(wait_us) =
             self.node.gather_us().filter(|_| self.node.raft().log().unsaved_bytes() > 0)
         else {

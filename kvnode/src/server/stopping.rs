@@ -13,8 +13,7 @@ use super::connection::{Client, Connection, ConnectionKey, ConnectionState, List
 use super::limits::{STOP_FLUSH_MAX, STOP_NEXT_REQUEST_MAX, STOP_STALLED_MAX};
 use super::network::client_id;
 use super::notify::{self, StopExtension};
-use super::{CLIENT_LISTENER, HTTP_LISTENER, Server};
-use crate::exit::Failure;
+use super::{CLIENT_LISTENER, HTTP_LISTENER, Halt, Server};
 
 /// The clients of the native protocol whose requests from before the stop have all been read, each
 /// with the time of its last one.
@@ -23,7 +22,7 @@ type Dismissed = BTreeMap<ConnectionKey, Instant>;
 impl Server {
     /// Stops the node: answers the requests that it has received, marks the log as completely
     /// synced for the next start, and closes the connections.
-    pub(super) fn stop(mut self, events: &mut Events) -> Result<(), Failure> {
+    pub(super) fn stop(mut self, events: &mut Events) -> Result<(), Halt> {
         notify::stopping();
         self.drain(events)?;
         self.finish_work()?;
@@ -44,7 +43,7 @@ impl Server {
 
     /// Runs turns until the node, its clients and its stopping peers have nothing left to wait for,
     /// or the stop times out.
-    fn drain(&mut self, events: &mut Events) -> Result<(), Failure> {
+    fn drain(&mut self, events: &mut Events) -> Result<(), Halt> {
         let mut extension = StopExtension::default();
         let mut dismissed = Dismissed::new();
         loop {
@@ -149,7 +148,7 @@ impl Server {
 
     /// Runs turns for a short while, until the requests that are still unread have been refused and
     /// all replies are sent.
-    fn send_last_replies(&mut self, events: &mut Events) -> Result<(), Failure> {
+    fn send_last_replies(&mut self, events: &mut Events) -> Result<(), Halt> {
         let until = Instant::now() + STOP_FLUSH_MAX;
         let is_unfinished = |connection: &Connection| {
             matches!(connection.state, ConnectionState::Client(_))
@@ -164,7 +163,7 @@ impl Server {
 
     /// Closes the connections of clients. Their input is read first: closing with unread input
     /// would send a reset, and drop the replies that the kernel has not sent yet.
-    fn close_clients(&mut self, events: &mut Events) -> Result<(), Failure> {
+    fn close_clients(&mut self, events: &mut Events) -> Result<(), Halt> {
         self.network.slice = Duration::MAX;
         self.network.flush_all();
         self.take_events(events, Duration::ZERO)?;

@@ -2,10 +2,11 @@
 
 mod duration; // times with a unit
 mod escape; // bytes as text that is safe to print
+mod failure; // an error with its exit code
 mod memory; // how much memory a process may use
 mod new_file; // a file that appears only when it is complete
 mod pages; // manual pages and completions
-mod panics; // the exit code of a bug
+mod program; // the frame around the commands of a program
 mod progress; // the progress of a long command
 mod service; // a node that the package runs
 pub mod settings_file; // settings in TOML
@@ -17,13 +18,13 @@ pub mod words; // splits a line into words, and joins words
 
 pub use duration::parse_duration;
 pub use escape::escape;
+pub use failure::{Failure, OutputExit};
 pub use memory::{are_sockets_charged, memory_limit};
 pub use new_file::{NewFile, NewFileError};
-pub use pages::write_pages_if_asked;
-pub use panics::exit_70_on_panic;
+pub use program::Program;
 pub use progress::Progress;
 pub use service::Service;
 pub use table::table;
 pub use time::parse_time;
 pub use unnamed_file::{PostponedSignals, UNFINISHED, UnnamedFile};
-pub use variables::unknown_variables;
+pub use variables::{unknown_option_variables, unknown_variables};

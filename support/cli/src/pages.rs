@@ -22,7 +22,10 @@ const IO_ERROR: u8 = 74;
 ///
 /// The option is not part of `definition`, because it must work without the subcommands and
 /// settings that a program otherwise requires.
-pub fn write_pages_if_asked(definition: fn() -> Command, usage_code: u8) -> Option<ExitCode> {
+pub(crate) fn write_pages_if_asked(
+    definition: fn() -> Command,
+    usage_code: u8,
+) -> Option<ExitCode> {
     let first = std::env::args_os().nth(1)?;
     if first.to_string_lossy().split('=').next() != Some("--write-pages") {
         return None;
