@@ -9,35 +9,14 @@
 //! run needs consent, keeps its keys below a prefix, and leaves a majority unless it is told
 //! otherwise.
 
-mod admission; // the checks and the consent before a run on a deployed cluster
-mod applied; // the nodes' traces of applied writes
 mod args; // the flags
 pub(crate) mod artifacts; // the files of a run
+mod checks; // what is checked besides the recording, and the verdict
 mod clients; // a thread and a Clerk each
-#[cfg(feature = "kubernetes")]
-mod etcd; // a client of etcd's API
-mod events; // what clients did and saw besides the recording
 mod execution; // the steps of a run in progress
-mod findings; // problems outside the recording
-mod finish; // the checks after the last fault
-mod gap; // times without a successful write
-mod leases; // whether keys ended with their leases, and watchers saw it
-mod locks; // whether a lock had one holder at a time
-mod memory; // reads from the memory of clients
 mod observer; // records the leaders
-mod perform; // one request
-mod plan; // the schedule of faults
-pub(crate) mod prefix; // the keys of a run in a shared cluster
-mod program; // the client program of a system file
-mod recording_stats; // statistics of a recording
-pub(crate) mod scenario; // the settings of a run
-mod service; // whether requests succeeded during faults
-mod sizes; // limits on logs and snapshots
+pub(crate) mod plan; // the schedule of faults
 mod status_line; // the progress on a terminal
-mod verdict; // the result of a run
-#[cfg(feature = "kubernetes")]
-mod watches; // whether watches kept etcd's guarantees
-mod workload; // the requests of the clients
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -49,19 +28,20 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::args::{ReplayArgs, RunArgs};
 use self::artifacts::Artifacts;
+use self::checks::findings::{Findings, bugs};
+use self::checks::finish::Restart;
+use self::checks::gap::Gap;
+use self::checks::verdict::{PlanOutcomes, Result as RunResult};
+use self::checks::{service, verdict};
+use self::clients::program::Programs;
 use self::clients::{ClientOptions, Clients, StoppedClients};
 use self::execution::Execution;
-use self::findings::{Findings, bugs};
-use self::finish::Restart;
-use self::gap::Gap;
 use self::observer::Observer;
-use self::plan::Step;
-use self::prefix::Prefix;
-use self::program::Programs;
-pub(crate) use self::scenario::scenarios;
-use self::scenario::{CLIENT_HOSTS_MAX, Scenario};
-use self::sizes::Sizes;
-use self::verdict::{PlanOutcomes, Result as RunResult};
+use self::plan::prefix::Prefix;
+pub(crate) use self::plan::scenario::scenarios;
+use self::plan::scenario::{CLIENT_HOSTS_MAX, Scenario};
+use self::plan::sizes::Sizes;
+use self::plan::{Step, admission, scenario};
 use crate::cluster::Cluster;
 use crate::cluster::deployed::Deployed;
 use crate::cluster::deployed::file::ClusterFile;

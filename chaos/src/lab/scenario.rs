@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use crate::lab::cases;
     use crate::run::RunArgs;
-    use crate::run::scenario::Scenario;
+    use crate::run::plan::scenario::Scenario;
 
     #[test]
     fn every_lab_scenario_is_valid_and_round_trips_through_a_replay_file() {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::workload::Workload;
+use super::clients::workload::Workload;
 use crate::consent::Consent;
 use crate::system::SystemArgs;
 

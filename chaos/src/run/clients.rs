@@ -5,10 +5,16 @@ mod cached; // clients that read from memory
 #[cfg(feature = "kubernetes")]
 mod controller; // clients that write as Kubernetes does
 #[cfg(feature = "kubernetes")]
+pub(super) mod etcd; // a client of etcd's API
+pub(super) mod events; // what clients did and saw besides the recording
+#[cfg(feature = "kubernetes")]
 mod informer; // clients that list and watch as Kubernetes does
 mod locks; // clients that take locks
+pub(super) mod perform; // one request
+pub(super) mod program; // the client program of a system file
 mod registry; // services that keep leases
-mod watcher; // a client that watches keys
+mod watcher;
+pub(super) mod workload; // the requests of the clients // a client that watches keys
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,13 +31,13 @@ use fastrand::Rng;
 use parking_lot::{Mutex, MutexGuard};
 use wire::Query;
 
-use super::events::{Event, EventKind};
-use super::perform::{Ended, now_ns, perform_request, settle};
-use super::program::{Program, Programs};
-use super::recording_stats::STALE_SINCE_NS;
+use self::events::{Event, EventKind};
+use self::perform::{Ended, now_ns, perform_request, settle};
+use self::program::{Program, Programs};
+use self::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
+use super::checks::recording_stats::STALE_SINCE_NS;
 #[cfg(feature = "kubernetes")]
-use super::watches::Judge;
-use super::workload::{NextCall, Rotation, Script, Workload, has_cache, is_stale};
+use super::checks::watches::Judge;
 use crate::cluster::health::Contact;
 
 /// The options of all clients of a run.

@@ -1,6 +1,11 @@
 //! The schedule of faults, drawn from the seed before the run begins. The effects are recorded in
 //! `faults.jsonl`.
 
+pub(super) mod admission; // the checks and the consent before a run on a deployed cluster
+pub(crate) mod prefix; // the keys of a run in a shared cluster
+pub(crate) mod scenario; // the settings of a run
+pub(super) mod sizes; // limits on logs and snapshots
+
 use std::time::Duration;
 
 use fastrand::Rng;

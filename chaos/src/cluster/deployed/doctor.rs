@@ -34,7 +34,7 @@ impl Deployed {
         });
         let is_identified = add("cluster".into(), "everything but heal and status", identified);
         if is_identified {
-            let prefix = crate::run::prefix::check(&self.contact(), &self.file.prefix);
+            let prefix = crate::run::plan::prefix::check(&self.contact(), &self.file.prefix);
             let found = format!("may read and write below {}", self.file.prefix);
             add("keys".into(), "run", prefix.map(|_| found));
         }

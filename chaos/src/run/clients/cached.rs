@@ -7,9 +7,9 @@ use clerk::{CacheOptions, Cached, Clerk, ClerkError, Listing, Range, Reading};
 use wire::{Reply, WriteOutcome, Written};
 
 use super::Client;
-use crate::run::memory::MEMORY;
-use crate::run::perform::{Ended, now_ns};
-use crate::run::workload::{CACHED, NextCall};
+use crate::run::checks::memory::MEMORY;
+use crate::run::clients::perform::{Ended, now_ns};
+use crate::run::clients::workload::{CACHED, NextCall};
 
 impl Client {
     /// Sends requests through a cache until the run is over, and replaces the cache when necessary.

@@ -7,10 +7,10 @@ use anyhow::Result;
 
 use super::Client;
 use super::informer::{CONFIG, EVENTS, NODES, PODS};
-use crate::run::etcd::{
+use crate::run::checks::watches::Record;
+use crate::run::clients::etcd::{
     Compare, Connection, Event, KeyValue, Lease, Put, Range, RequestOp, Txn, TxnResponse,
 };
-use crate::run::watches::Record;
 
 /// The number of keys that a simulated Kubernetes controller uses under one prefix. During a burst
 /// of writes, each transaction has this many keys.

@@ -7,9 +7,11 @@ use anyhow::{Result, ensure};
 
 use super::Client;
 use crate::run::CONVERGE_MAX;
-use crate::run::etcd::{Connection, Page, Range, WatchCreate, WatchRequest, WatchResponse};
-use crate::run::perform::now_ns;
-use crate::run::watches::{Line, Record, Response, WITNESS, Watcher};
+use crate::run::checks::watches::{Line, Record, Response, WITNESS, Watcher};
+use crate::run::clients::etcd::{
+    Connection, Page, Range, WatchCreate, WatchRequest, WatchResponse,
+};
+use crate::run::clients::perform::now_ns;
 
 pub(super) const PODS: &str = "/registry/pods/";
 /// The prefix of the keys that have leases.

@@ -8,8 +8,8 @@ use clerk::internal::{Answer, Driver, KeepAlive, adaptive_if_default};
 use wire::{Condition, TxnBuilder, Write, WriteOutcome, Written};
 
 use super::Client;
-use crate::run::events::{EventKind, LockStep};
-use crate::run::perform::now_ns;
+use crate::run::clients::events::{EventKind, LockStep};
+use crate::run::clients::perform::now_ns;
 
 /// The prefix of the names of locks. A lock and the key that is written under it have the same
 /// name.

@@ -9,8 +9,8 @@ use wire::{LeaseOp, Op, Query, WriteError, WriteOutcome, Written};
 
 use super::Client;
 use super::watcher::found;
-use crate::run::events::EventKind;
-use crate::run::perform::now_ns;
+use crate::run::clients::events::EventKind;
+use crate::run::clients::perform::now_ns;
 
 const PREFIX: &str = "service/";
 /// The number of keys that each simulated service registers in the workload `registry`. Two are

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clerk::{Change, ChangeKind, KeyRecord, Range, Update, WatchOptions};
 
 use super::Client;
-use crate::run::events::{EventKind, KeyState};
+use crate::run::clients::events::{EventKind, KeyState};
 
 /// The number of watch updates after which a watcher again reports its whole copy of the keys to
 /// the checker.

@@ -18,15 +18,15 @@ use tokio::runtime::{Builder, Runtime};
 const FRAME_HEADER_LEN: usize = 5;
 
 /// A connection to one endpoint. It reads and writes only while one of its methods runs.
-pub(super) struct Connection {
-    pub(super) endpoint: String,
-    pub(super) timeout: Duration,
+pub(in crate::run) struct Connection {
+    pub(in crate::run) endpoint: String,
+    pub(in crate::run) timeout: Duration,
     sender: SendRequest<Bytes>,
     runtime: Runtime,
 }
 
 /// The request and response streams of one gRPC call.
-pub(super) struct Stream {
+pub(in crate::run) struct Stream {
     requests: SendStream<Bytes>,
     response: ResponseFuture,
     body: Option<RecvStream>,
@@ -34,7 +34,7 @@ pub(super) struct Stream {
 }
 
 impl Connection {
-    pub(super) fn open(endpoint: &str, timeout: Duration) -> Result<Connection> {
+    pub(in crate::run) fn open(endpoint: &str, timeout: Duration) -> Result<Connection> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
         let sender = within(&runtime, timeout, async {
             let socket = tokio::net::TcpStream::connect(endpoint).await?;
@@ -46,7 +46,7 @@ impl Connection {
         Ok(Connection { endpoint: endpoint.into(), timeout, sender, runtime })
     }
 
-    pub(super) fn call<R: Message + Default>(
+    pub(in crate::run) fn call<R: Message + Default>(
         &mut self,
         method: &str,
         request: &impl Message,
@@ -60,7 +60,7 @@ impl Connection {
         Ok(response)
     }
 
-    pub(super) fn stream(&mut self, method: &str) -> Result<Stream> {
+    pub(in crate::run) fn stream(&mut self, method: &str) -> Result<Stream> {
         let head = hyper::Request::post(format!("http://{}/etcdserverpb.{method}", self.endpoint))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
@@ -68,7 +68,7 @@ impl Connection {
         Ok(Stream { requests, response, body: None, received: Vec::new() })
     }
 
-    pub(super) fn receive<R: Message + Default>(&self, stream: &mut Stream) -> Result<R> {
+    pub(in crate::run) fn receive<R: Message + Default>(&self, stream: &mut Stream) -> Result<R> {
         within(&self.runtime, self.timeout, stream.next())?.context("the stream has ended")
     }
 }
@@ -78,7 +78,7 @@ fn within<T>(on: &Runtime, limit: Duration, work: impl Future<Output = Result<T>
 }
 
 impl Stream {
-    pub(super) fn send(&mut self, request: &impl Message) -> Result<()> {
+    pub(in crate::run) fn send(&mut self, request: &impl Message) -> Result<()> {
         let mut frame = vec![0];
         frame.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
         request.encode(&mut frame)?;
@@ -123,7 +123,7 @@ fn check_status(headers: &HeaderMap) -> Result<()> {
 macro_rules! messages {
     ($($name:ident { $($field:ident: $type:ty = $prost:tt,)* })*) => {$(
         #[derive(Clone, PartialEq, Message, serde::Serialize)]
-        pub(super) struct $name { $(#[prost $prost] pub(super) $field: $type,)* }
+        pub(in crate::run) struct $name { $(#[prost $prost] pub(in crate::run) $field: $type,)* }
     )*};
 }
 
@@ -213,12 +213,17 @@ messages! {
 impl Compare {
     /// The value of `Compare::target` that makes etcd compare the revision at which a key was last
     /// modified.
-    pub(super) const MOD: i32 = 2;
+    pub(in crate::run) const MOD: i32 = 2;
 }
 
 impl Event {
     /// Returns the event that a put, or else a delete, of `key` must cause at `revision`.
-    pub(super) fn of(key: &str, put: Option<Put>, old: Option<KeyValue>, revision: i64) -> Event {
+    pub(in crate::run) fn of(
+        key: &str,
+        put: Option<Put>,
+        old: Option<KeyValue>,
+        revision: i64,
+    ) -> Event {
         let mut kv = KeyValue { key: key.into(), mod_revision: revision, ..KeyValue::default() };
         let is_delete = put.is_none();
         if let Some(put) = put {
@@ -230,12 +235,12 @@ impl Event {
         Event { is_delete, kv, prev_kv: old }
     }
 
-    pub(super) fn revision(&self) -> i64 {
+    pub(in crate::run) fn revision(&self) -> i64 {
         self.kv.mod_revision
     }
 
     /// Returns the revision and the key, which together identify a change.
-    pub(super) fn id(&self) -> (i64, &str) {
+    pub(in crate::run) fn id(&self) -> (i64, &str) {
         (self.revision(), &self.kv.key)
     }
 }

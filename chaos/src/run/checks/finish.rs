@@ -7,11 +7,7 @@ use std::time::{Duration, Instant};
 use checker::{Call, Op, Outcome};
 use clerk::{Clerk, ClerkError, LeaseId, Range};
 
-use super::CONVERGE_MAX;
 use super::findings::Findings;
-use super::perform::{now_ns, perform, scan};
-use super::plan::Step;
-use super::scenario::Scenario;
 use crate::cluster::Cluster;
 use crate::cluster::active::Until;
 use crate::cluster::health::Contact;
@@ -20,6 +16,10 @@ use crate::fault::target::Target;
 use crate::fault::{Fault, ProcessFault};
 use crate::interrupt::Interrupt;
 use crate::report::records::Coverage;
+use crate::run::CONVERGE_MAX;
+use crate::run::clients::perform::{now_ns, perform, scan};
+use crate::run::plan::Step;
+use crate::run::plan::scenario::Scenario;
 
 /// The timeout of a request when all faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How the nodes are restarted before the final reads, which then show whether they still hold
 /// every acknowledged write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Restart {
+pub(in crate::run) enum Restart {
     /// All nodes are killed and restarted at once.
     All,
     /// The nodes are killed and restarted one at a time, so that the cluster keeps its majority.
@@ -38,7 +38,7 @@ pub(super) enum Restart {
 }
 
 impl Restart {
-    pub(super) fn of(scenario: &Scenario, steps: &[Step]) -> Restart {
+    pub(in crate::run) fn of(scenario: &Scenario, steps: &[Step]) -> Restart {
         let scope = &scenario.scope;
         if scope.is_deployed && steps.is_empty() {
             Restart::None
@@ -53,7 +53,7 @@ impl Restart {
 
     /// Restarts the nodes, and waits until the cluster is healthy. After Ctrl-C or SIGTERM, it
     /// fails instead of killing another node.
-    pub(super) fn perform(
+    pub(in crate::run) fn perform(
         self,
         cluster: &mut Cluster,
         interrupt: &Interrupt,
@@ -85,7 +85,7 @@ impl Restart {
 
     /// Adds durability to the report's lists of checked and unchecked properties. `is_complete`
     /// says whether the checks at the end of the run could all be made.
-    pub(super) fn cover(self, is_complete: bool, coverage: &mut Coverage) {
+    pub(in crate::run) fn cover(self, is_complete: bool, coverage: &mut Coverage) {
         let why = if is_complete { "" } else { INCOMPLETE };
         let survive = "whether acknowledged writes survive";
         let of_all = format!("{survive} a kill and restart of all nodes");
@@ -108,16 +108,16 @@ impl Restart {
 
 /// The suffix of an entry in the report's list of unchecked properties, if the reason is that the
 /// final checks were cut short.
-pub(super) const INCOMPLETE: &str = ": the final checks could not be completed";
+pub(in crate::run) const INCOMPLETE: &str = ": the final checks could not be completed";
 
 /// Access to the keys that a run has used in a kvraft cluster, for the reads, writes and
 /// comparisons after the last fault.
-pub(super) struct Keys<'a> {
-    pub(super) contact: &'a Contact,
+pub(in crate::run) struct Keys<'a> {
+    pub(in crate::run) contact: &'a Contact,
     /// The prefix of all keys of the run. It is empty if the run has the cluster to itself.
-    pub(super) prefix: &'a str,
+    pub(in crate::run) prefix: &'a str,
     /// The instant from which the timestamps of recorded operations are counted.
-    pub(super) start: Instant,
+    pub(in crate::run) start: Instant,
 }
 
 type Items = Vec<(Vec<u8>, Vec<u8>)>;
@@ -125,7 +125,7 @@ type Items = Vec<(Vec<u8>, Vec<u8>)>;
 impl Keys<'_> {
     /// Waits until every lease of the run has expired, so that no key expires while the final
     /// states are compared.
-    pub(super) fn wait_for_leases(&self) -> Result<(), Failure> {
+    pub(in crate::run) fn wait_for_leases(&self) -> Result<(), Failure> {
         let began = Instant::now();
         let clerk = self.clerk()?;
         loop {
@@ -159,7 +159,11 @@ impl Keys<'_> {
 
     /// Puts the new key `name` to check that the healed cluster accepts writes, and adds a finding
     /// if it does not. Returns the operation, with `name` as its client.
-    pub(super) fn write_one(&self, name: &str, found: &mut Findings) -> Result<Op, Failure> {
+    pub(in crate::run) fn write_one(
+        &self,
+        name: &str,
+        found: &mut Findings,
+    ) -> Result<Op, Failure> {
         let key = format!("{}{name}", self.prefix).into_bytes();
         let call = Call::Put { key, value: b"acknowledged".into() };
         let mut op = Op::new(name, call.clone(), now_ns(self.start));
@@ -176,7 +180,7 @@ impl Keys<'_> {
     /// # Errors
     ///
     /// `Exit::Late` if the nodes could not be compared.
-    pub(super) fn compare_nodes(
+    pub(in crate::run) fn compare_nodes(
         &self,
         cluster: &mut Cluster,
         found: &mut Findings,
@@ -200,7 +204,7 @@ impl Keys<'_> {
 
     /// Reads every key that occurs in `ops`, and adds the reads to `reads`. Fails at the first key
     /// that cannot be read.
-    pub(super) fn read_all(&self, ops: &[Op], reads: &mut Vec<Op>) -> Result<(), Failure> {
+    pub(in crate::run) fn read_all(&self, ops: &[Op], reads: &mut Vec<Op>) -> Result<(), Failure> {
         self.read_within(TIMEOUT, ops, reads)
     }
 

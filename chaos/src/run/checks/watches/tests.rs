@@ -1,5 +1,5 @@
 use super::*;
-use crate::run::etcd::Put;
+use crate::run::clients::etcd::Put;
 
 const OTHER: Watcher = Watcher { client: 5, prefix: "/registry/" };
 

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::events::{
-    Event, EventKind, KeyState, Known, Observation, VIOLATIONS_MAX, real_time_violation,
-};
 use super::findings::Findings;
 use crate::exit::Exit;
+use crate::run::clients::events::{
+    Event, EventKind, KeyState, Known, Observation, VIOLATIONS_MAX, real_time_violation,
+};
 
 /// The numbers of renewals, changes and expiries that a run has checked.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -340,7 +340,7 @@ impl<'e> Judge<'e> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::events::event;
+    use crate::run::clients::events::event;
 
     const KEY: &str = "service/1/0";
 

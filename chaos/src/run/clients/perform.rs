@@ -9,7 +9,7 @@ use clerk::{Clerk, ClerkError, Range, ResumeToken};
 use sim::{STROKE, lengthen, shorten};
 use wire::{Condition, Query, Reply, TxnBuilder, WriteOutcome, Written};
 
-use super::applied::session_name;
+use crate::run::checks::applied::session_name;
 
 /// The result of a request.
 pub(crate) struct Ended {

@@ -9,9 +9,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::events::{Event, EventKind, Known, LockStep, VIOLATIONS_MAX, real_time_violation};
 use super::findings::Findings;
 use crate::exit::Exit;
+use crate::run::clients::events::{
+    Event, EventKind, Known, LockStep, VIOLATIONS_MAX, real_time_violation,
+};
 
 /// The numbers of acquisitions, renewals and refused writes that a run has checked.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -263,7 +265,7 @@ impl<'e> Judge<'e> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::events::{KeyState, event};
+    use crate::run::clients::events::{KeyState, event};
 
     const LOCK: &str = "lock/0";
     const WRITE: LockStep = LockStep::Write { is_refused: false };

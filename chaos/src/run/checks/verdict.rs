@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use super::findings::{Finding, Findings};
 use super::gap::Gap;
-use super::plan::{self, Step};
 use super::recording_stats::RecordingStats;
-use super::scenario::Scenario;
-use super::workload::Workload;
 use crate::exit::Exit;
 use crate::fault::effect::Effect;
 use crate::report::{count, records::Coverage};
+use crate::run::clients::workload::Workload;
+use crate::run::plan::scenario::Scenario;
+use crate::run::plan::{self, Step};
 
 /// The result of trying to inject one scheduled fault.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::CONVERGE_MAX;
-use super::findings::Findings;
 use crate::cluster::Cluster;
 use crate::cluster::health::Contact;
 use crate::exit::{Exit, Failure};
 use crate::report::records::Coverage;
+use crate::run::CONVERGE_MAX;
+use crate::run::checks::findings::Findings;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 

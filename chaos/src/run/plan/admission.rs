@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::finish::Restart;
-use super::plan::Step;
+use super::Step;
 use super::prefix;
 use super::scenario::Scenario;
 use crate::cluster::Cluster;
@@ -15,6 +14,7 @@ use crate::consent::Consent;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::report::count;
+use crate::run::checks::finish::Restart;
 
 /// How long a run with faults waits at its start for the cluster to become healthy. A node may just
 /// have been restarted, for example.
@@ -27,7 +27,7 @@ const HEALTHY_WAIT: Duration = Duration::from_secs(10);
 /// # Errors
 ///
 /// A check fails, or the user does not consent. No key has been written then, and no fault begun.
-pub(super) fn admit(
+pub(in crate::run) fn admit(
     mut deployed: Deployed,
     scenario: &Scenario,
     steps: &[Step],

@@ -23,12 +23,12 @@ const WINDOW_MIN: Duration = Duration::from_millis(100);
 const LOSSES: [&str; 3] = [names::KILL, names::PAUSE, names::PARTITION];
 
 /// A fault that stayed active for a while, unlike a restart.
-pub(super) struct HeldFault {
-    pub(super) fault: Fault,
+pub(in crate::run) struct HeldFault {
+    pub(in crate::run) fault: Fault,
     /// When the fault began, in seconds as the output shows them.
-    pub(super) at_s: f64,
+    pub(in crate::run) at_s: f64,
     /// The time from the end of the injection until the fault was due to be healed.
-    pub(super) span: Range<Instant>,
+    pub(in crate::run) span: Range<Instant>,
 }
 
 /// How the reads, or the writes, fared during one fault.
@@ -54,7 +54,7 @@ struct Group {
 ///
 /// Faults that a scenario schedules are judged one by one. Drawn ones are judged kind by kind,
 /// since a long run will meet some slow election.
-pub(super) fn judge(
+pub(in crate::run) fn judge(
     ops: &[Op],
     start: Instant,
     held: &[HeldFault],

@@ -7,10 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use sim::names;
 
-use super::args::RunArgs;
-use super::plan::{self, Scope, Step};
 use super::sizes::MaxBytes;
-use super::workload::{SLOTS, Workload};
 use crate::cluster::active::takes_majority;
 use crate::cluster::local::best_backend;
 use crate::cluster::{conditions, deployed};
@@ -18,11 +15,14 @@ use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::fault::target::Layout;
 use crate::host::{clock, programs, volume};
+use crate::run::args::RunArgs;
+use crate::run::clients::workload::{SLOTS, Workload};
+use crate::run::plan::{self, Scope, Step};
 use crate::system::System;
 
 macro_rules! named {
     ($($name:literal),* $(,)?) => {
-        &[$(($name, include_str!(concat!("../../scenarios/", $name, ".toml")))),*]
+        &[$(($name, include_str!(concat!("../../../scenarios/", $name, ".toml")))),*]
     };
 }
 
@@ -128,7 +128,7 @@ struct FileStep {
 }
 
 /// The number of client hosts: enough that a fault can cut off some clients and not the others.
-pub(super) const CLIENT_HOSTS_MAX: usize = 3;
+pub(in crate::run) const CLIENT_HOSTS_MAX: usize = 3;
 /// The maximum number of nodes.
 const NODES_MAX: usize = 9;
 /// The maximum number of clients. Each client has its own thread.
@@ -437,7 +437,7 @@ fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>, scope: &Scope)
 }
 
 /// Fails if the nodes of kvraft cannot be given a wrong clock, as with the packaged `kvnode`.
-pub(super) fn check_clocks(args: &RunArgs) -> Result<(), Failure> {
+pub(in crate::run) fn check_clocks(args: &RunArgs) -> Result<(), Failure> {
     let kvnode = programs::given_or_ours(args.kvnode.as_deref(), "kvnode")?;
     for program in args.other_kvnode.iter().chain([&kvnode]) {
         clock::check_program(program).map_err(|why| {

@@ -11,15 +11,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Serialize;
 
-use super::etcd::{Event, KeyValue, Page, Range};
 use super::findings::Findings;
 use crate::exit::Exit;
+use crate::run::clients::etcd::{Event, KeyValue, Page, Range};
 
 /// A client, and the prefix that it watches or lists.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Watcher {
-    pub(super) client: usize,
-    pub(super) prefix: &'static str,
+pub(in crate::run) struct Watcher {
+    pub(in crate::run) client: usize,
+    pub(in crate::run) prefix: &'static str,
 }
 
 /// Writes a watcher as `[client, prefix]`, which keeps the lines of `watches.jsonl` short.
@@ -31,7 +31,7 @@ impl Serialize for Watcher {
 
 /// The reference watcher, which watches all keys and never skips a revision. Other clients' results
 /// are checked once it has passed their revision.
-pub(super) const WITNESS: Watcher = Watcher { client: 1, prefix: "/registry/" };
+pub(in crate::run) const WITNESS: Watcher = Watcher { client: 1, prefix: "/registry/" };
 
 /// The number of further client reports (`Record`) that the watch checker awaits before it checks
 /// one, so that a delayed event can be told from a lost one. As many earlier ones are kept as
@@ -59,7 +59,7 @@ const SKIPPED: &str = "changes and pages too old or too new to compare";
 /// A write, compaction, list or watch response that a client reports to the checker.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Record {
+pub(in crate::run) enum Record {
     /// An acknowledged transaction, as the events that it must cause.
     Wrote(Vec<Event>),
     /// A compaction is about to be requested.
@@ -71,7 +71,7 @@ pub(super) enum Record {
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Response {
+pub(in crate::run) enum Response {
     Created { start: i64 },
     Events(Vec<Event>),
     Progress { revision: i64, is_requested: bool },
@@ -80,11 +80,11 @@ pub(super) enum Response {
 
 /// A line of `watches.jsonl`.
 #[derive(Serialize)]
-pub(super) struct Line {
-    pub(super) at_ns: u64,
-    pub(super) endpoint: String,
+pub(in crate::run) struct Line {
+    pub(in crate::run) at_ns: u64,
+    pub(in crate::run) endpoint: String,
     #[serde(flatten)]
-    pub(super) record: Record,
+    pub(in crate::run) record: Record,
 }
 
 /// Who has reported a change: the client that made it, or a watch that received it.
@@ -114,9 +114,9 @@ pub(crate) struct Judge {
     /// The first violation. Checking stops there, since later violations may only follow from it.
     violation: Option<String>,
     /// The number of clients that may still write.
-    pub(super) writers: usize,
+    pub(in crate::run) writers: usize,
     /// Messages about watchers that did not catch up after the last fault.
-    pub(super) late: Vec<String>,
+    pub(in crate::run) late: Vec<String>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -136,21 +136,21 @@ struct Log {
 }
 
 impl Judge {
-    pub(super) fn witnessed(&self) -> i64 {
+    pub(in crate::run) fn witnessed(&self) -> i64 {
         self.witnessed
     }
 
     /// Returns the revision of the last known change.
-    pub(super) fn latest(&self) -> i64 {
+    pub(in crate::run) fn latest(&self) -> i64 {
         self.log.revisions.last_key_value().map_or(0, |(revision, _)| *revision)
     }
 
     /// Returns the first revision after this one that has changed a key with this prefix.
-    pub(super) fn change_after(&self, revision: i64, prefix: &str) -> Option<i64> {
+    pub(in crate::run) fn change_after(&self, revision: i64, prefix: &str) -> Option<i64> {
         Some(self.log.after(revision).find(|(_, key)| key.starts_with(prefix))?.0)
     }
 
-    pub(super) fn add(&mut self, line: Line) {
+    pub(in crate::run) fn add(&mut self, line: Line) {
         if self.violation.is_some() {
             return;
         }
@@ -167,7 +167,7 @@ impl Judge {
 
     /// Checks the client reports that are still queued, and adds all problems to `found`. Returns a
     /// line that says how much was checked.
-    pub(super) fn finish(&mut self, found: &mut Findings) -> String {
+    pub(in crate::run) fn finish(&mut self, found: &mut Findings) -> String {
         while self.violation.is_none() && !self.pending.is_empty() {
             self.judge_next();
         }
@@ -190,7 +190,7 @@ impl Judge {
 
     /// Returns the client reports just before and after the violation, or the most recent ones if
     /// there was no violation.
-    pub(super) fn evidence(&self) -> Vec<&Line> {
+    pub(in crate::run) fn evidence(&self) -> Vec<&Line> {
         self.judged.iter().chain(&self.pending).collect()
     }
 
@@ -412,7 +412,7 @@ impl Record {
 
     /// Returns the etcd revision of this record's list, progress notification or last event, or 0
     /// if it has none.
-    pub(super) fn revision(&self) -> i64 {
+    pub(in crate::run) fn revision(&self) -> i64 {
         match self {
             Record::Listed(Range { revision, .. }, Some(_))
             | Record::Watched(_, Response::Progress { revision, .. }) => *revision,

@@ -16,11 +16,11 @@ use checker::{Answer, Call, Op, Outcome};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::findings::Findings;
 use super::perform::{Ended, now_ns};
 use crate::cluster::health::{ProcessGroup, Runner};
 use crate::exit::Exit;
 use crate::host::namespaces::NetNs;
+use crate::run::checks::findings::Findings;
 
 /// How much longer than its timeout a program may take before it counts as hung.
 const GRACE: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A guard for the key prefix of a run in a deployed cluster. Dropping it deletes all keys below
 /// the prefix, unless `remove` was called.
-pub(super) struct Prefix {
+pub(in crate::run) struct Prefix {
     contact: Contact,
     name: String,
     is_removed: bool,
@@ -47,13 +47,13 @@ pub(crate) fn check(contact: &Contact, parent: &str) -> Result<String, Failure> 
 
 /// Returns the `kvcli` command with which a user can delete a run's keys, given their prefix
 /// `name`.
-pub(super) fn removal_command(name: &str) -> String {
+pub(in crate::run) fn removal_command(name: &str) -> String {
     format!("kvcli delete --prefix {name}")
 }
 
 impl Prefix {
     /// Creates the guard that deletes the keys below `name`, a prefix that [`check`] has returned.
-    pub(super) fn new(contact: Contact, name: String) -> Prefix {
+    pub(in crate::run) fn new(contact: Contact, name: String) -> Prefix {
         Prefix { contact, name, is_removed: false }
     }
 
@@ -63,7 +63,7 @@ impl Prefix {
     ///
     /// `Exit::Late` if the deletion fails. The message has the command with which the user can
     /// delete the keys later.
-    pub(super) fn remove(&mut self) -> Result<(), Failure> {
+    pub(in crate::run) fn remove(&mut self) -> Result<(), Failure> {
         self.is_removed = true;
         let removed = self.contact.clerk(TIMEOUT).and_then(|clerk| clerk.delete_prefix(&self.name));
         removed.map(drop).map_err(|error| {

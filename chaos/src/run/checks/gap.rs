@@ -8,9 +8,9 @@ use checker::{Op, Outcome};
 use serde::Serialize;
 use wire::limits::CUT_WAIT_US;
 
-use super::scenario::Scenario;
 use crate::cluster::conditions::{Connectivity, has_majority};
 use crate::fault::target::Layout;
+use crate::run::plan::scenario::Scenario;
 
 /// A time without a successful write, on the clock of the recording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
