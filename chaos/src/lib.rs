@@ -6,6 +6,7 @@ mod check; // `chaos check`
 mod cluster; // real nodes and their faults
 mod command_line; // commands and options
 mod consent; // the question before a deployed cluster is touched
+mod duration; // durations of at most a year
 mod exit; // exit codes
 mod fault; // the notation of faults
 mod host; // network namespaces, and processes in them

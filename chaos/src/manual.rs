@@ -18,7 +18,7 @@ use std::io::Write as _;
 
 use serde_json::Value;
 
-pub(crate) use self::args::{Command, bounded_duration};
+pub(crate) use self::args::Command;
 use self::args::{DirArgs, HealArgs, InjectArgs, Internal, StatusArgs};
 use self::control::{Connection, Request};
 use crate::agent;

@@ -8,12 +8,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use crate::consent::Consent;
+use crate::duration::bounded_duration;
 use crate::host::network::{Backend, HOSTS_MAX};
 use crate::host::volume::Volume;
 use crate::system::SystemArgs;
-
-/// The longest duration that `--for` and `--wait` accept, which is a year.
-const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The subcommands for manual fault injection.
 #[derive(Subcommand)]
@@ -230,17 +228,6 @@ fn count(text: &str) -> Result<usize, String> {
         .ok_or_else(|| format!("expected a number from 1 to {HOSTS_MAX}"))
 }
 
-/// Parses the duration of `--for` or `--wait`. It is bounded, so that adding it to a clock cannot
-/// overflow.
-pub(crate) fn bounded_duration(text: &str) -> Result<Duration, String> {
-    let time = cli::parse_duration(text).map_err(|error| error.to_string())?;
-    if !time.is_zero() && time <= DURATION_MAX {
-        Ok(time)
-    } else {
-        Err("expected a time above 0 and at most 365d".to_owned())
-    }
-}
-
 fn inject_help() -> String {
     let lines: Vec<String> =
         crate::fault::ALL.iter().map(|(_, usage)| format!("  {usage}")).collect();
@@ -249,19 +236,4 @@ fn inject_help() -> String {
          --for 30s\n  chaos inject -- clock-skew n1 -1h\n  chaos inject --cluster chaos.toml kill leader --for 10s",
         lines.join("\n")
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::bounded_duration;
-
-    #[test]
-    fn a_duration_of_zero_or_over_a_year_is_refused() {
-        for bad in ["0s", "366d", "10000000000000000000s", "soon"] {
-            assert!(bounded_duration(bad).is_err(), "{bad}");
-        }
-        for good in ["1ms", "1h", "365d"] {
-            assert!(bounded_duration(good).is_ok(), "{good}");
-        }
-    }
 }

@@ -97,7 +97,7 @@ impl ClusterFile {
             return Err("chaos: use a path that has only letters, digits and -_./".into());
         }
         let fault_time_max = match file.max_fault_time {
-            Some(time) => crate::manual::bounded_duration(&time)
+            Some(time) => crate::duration::bounded_duration(&time)
                 .map_err(|why| format!("max-fault-time: {why}"))?,
             None => FAULT_TIME_MAX,
         };
