@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::UNIX_EPOCH;
 
+use health::{Context, Finding, Severity, findings};
 use raft::{ClusterId, Index, NodeId, Term};
-use wire::client::health::{Context, Finding, Severity, findings};
 use wire::client::status::MemberStatus;
 use wire::{MemberRole, NodeStatus, RefusedReason, RoleName};
 

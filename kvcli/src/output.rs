@@ -11,10 +11,10 @@ use clap::builder::styling::AnsiColor;
 use clerk::internal::{Overview, Row, Verdict};
 use clerk::{KeyRecord, Reading};
 use cli::escape;
+use health::{Finding, OTHER_CLUSTER, Severity};
 use raft::Index;
 use serde::Serialize;
 use terminal::Terminal;
-use wire::client::health::{Finding, OTHER_CLUSTER, Severity};
 use wire::{HistoryStatus, NodeStatus, WriteOutcome, Written};
 
 use crate::command_line::Mode;

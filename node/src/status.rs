@@ -1,6 +1,6 @@
 //! The reply to a status request.
 
-use wire::client::health::{Context, Finding, findings};
+use health::{Context, Finding, findings};
 use wire::client::status::{MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName};
 
 use crate::node::Node;

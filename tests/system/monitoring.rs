@@ -100,7 +100,7 @@ fn the_right_alerts_fire_in_each_incident() {
     let rules = include_str!("../../packaging/monitoring/alerts.yml");
     for summary in rules.split("summary=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
         assert!(
-            include_str!("../../wire/src/client/health.rs")
+            include_str!("../../support/health/src/lib.rs")
                 .contains(&format!("summary: \"{summary}\"")),
             "no finding: {summary}"
         );

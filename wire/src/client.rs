@@ -1,6 +1,5 @@
 //! Messages between clients and nodes. Each request has an id; replies may come in any order.
 
-pub mod health; // what is wrong with a node
 pub mod query; // reads
 pub mod range; // reads of the present and the past
 pub mod reasons; // why a node refuses a request

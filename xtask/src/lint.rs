@@ -11,7 +11,8 @@ pub(crate) fn run() -> Result<()> {
     mutants::check()?;
     rust_version()?;
     // Without `--no-verify` this would also build the packages, from scratch.
-    let published = ["raft", "wire", "tls", "clerk"].map(|name| format!("-pkvraft-{name}"));
+    let published =
+        ["raft", "wire", "health", "tls", "clerk"].map(|name| format!("-pkvraft-{name}"));
     shell::run(
         cargo().args(["package", "--quiet", "--no-verify", "--allow-dirty"]).args(published),
     )?;

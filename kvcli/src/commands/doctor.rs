@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use clerk::Reason;
 use clerk::internal::{Driver, Overview, Problem, Row, Verdict, VoterCount};
 use cli::escape;
+use health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use serde::Serialize;
-use wire::client::health::{NO_LEADER, OTHER_CLUSTER, Rule, SHARED_SETTINGS};
 use wire::client::status::NodeSetup;
 use wire::{NodeStatus, RefusedReason};
 

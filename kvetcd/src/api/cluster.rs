@@ -5,8 +5,8 @@
 use clerk::RangeRead;
 use clerk::internal::requests;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use health::{DISK_FULL, MEMORY_FULL};
 use wire::NodeStatus;
-use wire::client::health::{self, DISK_FULL, MEMORY_FULL};
 
 use super::Messages;
 use crate::errors::{Error, Result};

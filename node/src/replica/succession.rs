@@ -6,8 +6,8 @@
 
 use std::cmp::Reverse;
 
+use health::is_clearly_less_memory;
 use raft::NodeId;
-use wire::client::health::is_clearly_less_memory;
 
 use super::Replica;
 use crate::event::Event;

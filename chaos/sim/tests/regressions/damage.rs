@@ -1,10 +1,10 @@
 //! Tests that a node repairs damaged files, and breaks no promise meanwhile.
 
 use data::fake::Rot;
+use health::{Context, findings};
 use raft::Message;
 use sim::Cluster;
 use wire::Op;
-use wire::client::health::{Context, findings};
 use wire::client::status::LogIntegrity;
 use wire::peer::PeerFrame;
 

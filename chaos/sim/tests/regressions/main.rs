@@ -19,8 +19,8 @@ mod succession; // members that avoid leading
 mod timeouts; // slow disks and links, and slow leaders
 mod troubles; // what one member in trouble costs the clients
 
+use health::{Context, findings};
 use sim::{Cluster, Conditions, Limits};
-use wire::client::health::{Context, findings};
 use wire::{PeerFrame, Query, Request};
 
 const SEED: u64 = 2;

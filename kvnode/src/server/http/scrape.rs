@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
 
 use cli::Service;
+use health::{Rule, SHARED_SETTINGS};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use node::metrics::{CONTENT_TYPE, Metrics};
 use wire::Purpose;
-use wire::client::health::{Rule, SHARED_SETTINGS};
 
 use super::response::Response;
 use crate::config::memory;

@@ -4,8 +4,8 @@
 
 use std::fmt;
 
-use crate::client::status::{Measured, NodeStatus};
-use crate::limits::{KEY_LEN_MAX, TIMEOUT_FACTOR, VALUE_LEN_MAX};
+use wire::client::status::{Measured, NodeStatus};
+use wire::limits::{KEY_LEN_MAX, TIMEOUT_FACTOR, VALUE_LEN_MAX};
 
 const DAY_S: u64 = 24 * 60 * 60;
 /// How long before the expiry of a certificate the warning begins.
@@ -522,7 +522,7 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     }
     // All nodes have the same history, so one of them reports it.
     if setup.history.is_short && node.leader == Some(node.id) {
-        let crate::HistoryStatus { age_ms, wanted_age_ms, budget_bytes, limited_by, .. } =
+        let wire::HistoryStatus { age_ms, wanted_age_ms, budget_bytes, limited_by, .. } =
             setup.history;
         let age_s = age_ms / 1000;
         let wanted_s = wanted_age_ms / 1000;
