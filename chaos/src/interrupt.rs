@@ -16,10 +16,9 @@ pub(crate) struct Interrupt(Arc<AtomicBool>);
 /// handler of [`Interrupt`] would catch it and end the run. Call this before the first thread
 /// starts.
 pub(crate) fn respect_nohup() {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ours = procfs::process::Process::myself().and_then(|process| process.stat());
     // The lowest bit of the mask stands for SIGHUP.
-    if ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0) & 1 == 1 {
+    if ours.is_ok_and(|stat| stat.sigignore & 1 == 1) {
         let _ = SigSet::from(Signal::SIGHUP).thread_block(); // it only fails for a wrong argument
     }
 }

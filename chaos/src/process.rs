@@ -5,12 +5,9 @@ use std::io;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::time::{ClockId, clock_gettime};
-use nix::unistd::{Pid, SysconfVar, sysconf};
+use nix::unistd::Pid;
+use procfs::process::Stat;
 use serde::{Deserialize, Serialize};
-
-/// The index of `starttime` in `/proc/PID/stat`, counted from the first field after the process
-/// name: see proc_pid_stat(5).
-const START_TIME: usize = 19;
 
 /// A process, identified by its id and its start time, so that a later process with the same id is
 /// not mistaken for it.
@@ -25,10 +22,8 @@ impl Process {
     /// Returns the process with this id, or `None` if it has ended, even if its parent has not
     /// waited for it yet.
     pub(crate) fn find(pid: i32) -> Option<Process> {
-        let fields = stat(pid).filter(|fields| fields[0] != "Z")?;
-        let ticks: u64 = fields.get(START_TIME)?.parse().ok()?;
-        let ticks_per_s = u64::try_from(sysconf(SysconfVar::CLK_TCK).ok()??).ok()?;
-        Some(Process { pid, started_ms: ticks * 1000 / ticks_per_s })
+        let ticks = stat(pid).filter(|stat| stat.state != 'Z')?.starttime;
+        Some(Process { pid, started_ms: ticks * 1000 / procfs::ticks_per_second() })
     }
 
     pub(crate) fn has_ended(self) -> bool {
@@ -37,7 +32,7 @@ impl Process {
 
     /// Returns whether a signal has stopped the process.
     pub(crate) fn is_stopped(self) -> bool {
-        !self.has_ended() && stat(self.pid).is_some_and(|fields| fields[0] == "T")
+        !self.has_ended() && stat(self.pid).is_some_and(|stat| stat.state == 'T')
     }
 
     /// Sends a signal, and returns false if the process has ended.
@@ -60,9 +55,12 @@ pub(crate) fn uptime_ms() -> u64 {
     u64::try_from(std::time::Duration::from(now).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns the fields of `/proc/PID/stat` that follow the process name, at least one, or `None` if
-/// there is no such process. The name ends at the last closing parenthesis.
-fn stat(pid: i32) -> Option<Vec<String>> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    Some(stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned).collect())
+/// Returns the kernel's record of a process, or `None` if there is no such process.
+pub(crate) fn stat(pid: i32) -> Option<Stat> {
+    procfs::process::Process::new(pid).ok()?.stat().ok()
+}
+
+/// Returns all processes that this one can see.
+pub(crate) fn all() -> impl Iterator<Item = procfs::process::Process> {
+    procfs::process::all_processes().into_iter().flatten().flatten()
 }

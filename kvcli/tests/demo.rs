@@ -59,9 +59,7 @@ impl DemoDirs {
     /// Returns the command lines of the `kvnode` processes that use this test's directory.
     fn nodes(&self) -> Vec<String> {
         let dirs = self.dir.path().to_str().unwrap();
-        let processes = std::fs::read_dir("/proc").unwrap().flatten();
-        let commands = processes
-            .filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
+        let commands = tests::process::command_lines().map(|line| line.join(" "));
         commands.filter(|command| command.contains("kvnode") && command.contains(dirs)).collect()
     }
 

@@ -188,15 +188,13 @@ impl Metrics {
     /// Registers the metrics of this process. It reads only `/proc/self`, since the systemd unit
     /// hides the rest.
     fn add_process(&self, all: &mut Registry) {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let bytes = |field| {
-            let kib = status.split_whitespace().skip_while(|word| *word != field).nth(1)?;
-            Some(kib.parse::<u64>().ok()? << 10)
-        };
-        let open = std::fs::read_dir("/proc/self/fd").ok().map(|open| open.count() as u64);
+        let process = procfs::process::Process::myself().ok();
+        let pages = process.as_ref().and_then(|process| process.statm().ok());
+        let open = process.and_then(|process| process.fd_count().ok()).map(|count| count as u64);
+        let page_len = procfs::page_size();
         let open_max = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft);
-        gauge(all, "resident_memory_bytes", "Memory in use", bytes("VmRSS:"));
-        gauge(all, "virtual_memory_bytes", "Address space in use", bytes("VmSize:"));
+        gauge(all, "resident_memory_bytes", "Memory in use", pages.map(|it| it.resident * page_len));
+        gauge(all, "virtual_memory_bytes", "Address space in use", pages.map(|it| it.size * page_len));
         gauge(all, "open_fds", "Open file descriptors", open);
         gauge(all, "max_fds", "The limit of these", open_max);
         gauge(all, "start_time_seconds", "When it started, since 1970", self.start_s);

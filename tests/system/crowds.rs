@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddrV4, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -209,15 +209,12 @@ fn all_connections_of_a_small_full_node_can_read_watch_and_upload_long_values_at
 
 /// Returns the bytes that wait in the kernel's send queues of the sockets at this local address.
 fn queued_len(address: &str) -> usize {
-    let address: SocketAddrV4 = address.parse().expect("an address");
-    let ip = u32::from_ne_bytes(address.ip().octets());
-    let local = format!("{ip:08X}:{:04X}", address.port());
-    let table = std::fs::read_to_string("/proc/net/tcp").expect("Linux");
-    let rows = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
-    let queues = rows.filter(|row| row[1] == local).map(|row| (row[2], row[4].split_at(8).0));
+    let address: SocketAddr = address.parse().expect("an address");
+    let sockets = procfs::net::tcp().expect("Linux").into_iter();
+    let local = sockets.filter(|socket| socket.local_address == address);
     // A row can appear twice while the table changes.
-    let queues = BTreeMap::from_iter(queues);
-    queues.values().map(|hex| usize::from_str_radix(hex, 16).expect("a number")).sum()
+    let queues = BTreeMap::from_iter(local.map(|socket| (socket.remote_address, socket.tx_queue)));
+    queues.values().map(|len| *len as usize).sum()
 }
 
 /// The node sees a limit of cgroup v2 in a mount namespace, and the test counts for the kernel.

@@ -561,14 +561,8 @@ fn a_node_with_256_open_scans_replies_busy_to_further_scans_until_some_are_close
 
 /// Returns the processor time that a process has used, in hundredths of a second.
 fn cpu_ticks(pid: u32) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process");
-    let behind_name = stat.rsplit_once(')').expect("a name in brackets").1;
-    behind_name
-        .split_whitespace()
-        .skip(11)
-        .take(2)
-        .map(|ticks| ticks.parse::<u64>().expect("a number"))
-        .sum()
+    let stat = procfs::process::Process::new(pid.cast_signed()).and_then(|it| it.stat());
+    stat.map(|stat| stat.utime + stat.stime).expect("a process")
 }
 
 /// Opens `count` connections that send nothing, spread over `sources` local IP addresses.

@@ -54,11 +54,9 @@ fn killing_the_demo_also_stops_its_nodes() {
 /// Returns whether a `kvnode` with this directory runs.
 fn running_with(dir: &Path) -> bool {
     let dir = dir.to_str().expect("text");
-    std::fs::read_dir("/proc").expect("proc").flatten().any(|entry| {
-        let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let command = String::from_utf8_lossy(&command).into_owned();
-        command.split('\0').next().is_some_and(|program| program.ends_with("kvnode"))
-            && command.contains(dir)
+    tests::process::command_lines().any(|line| {
+        line.first().is_some_and(|program| program.ends_with("kvnode"))
+            && line.iter().any(|word| word.contains(dir))
     })
 }
 

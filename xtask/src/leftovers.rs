@@ -2,7 +2,10 @@
 //! comparing the state before and after.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::path::Path;
+
+use procfs::process::Process;
 
 use crate::shell;
 
@@ -51,32 +54,33 @@ fn lines(what: &'static str, program: &str, args: &[&str]) -> Vec<String> {
 
 /// Sends SIGKILL to all processes with `marker` in their environment, except `spared_pid`.
 pub(crate) fn kill_marked(marker: &str, spared_pid: u32) {
-    let pids = other_pids().filter(|pid| *pid != spared_pid && is_marked(*pid, marker));
+    let marked = other_processes().filter(|process| is_marked(process, marker));
+    let pids = marked.map(|process| process.pid).filter(|pid| *pid != spared_pid.cast_signed());
     let pids = Vec::from_iter(pids.map(|pid| pid.to_string())).join(" ");
     // This fails if one of them has ended meanwhile, but still kills the others.
     shell::output("sh", &["-c", &format!("kill -KILL {pids}")]);
 }
 
-fn other_pids() -> impl Iterator<Item = u32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(|pid| *pid != std::process::id())
+fn other_processes() -> impl Iterator<Item = Process> {
+    let all = procfs::process::all_processes().into_iter().flatten().flatten();
+    all.filter(|process| process.pid != std::process::id().cast_signed())
 }
 
-fn is_marked(pid: u32, marker: &str) -> bool {
-    let environ = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    environ.split(|byte| *byte == 0).any(|variable| variable == marker.as_bytes())
+/// Returns whether a process has `marker`, which is `NAME=VALUE`, in its environment.
+fn is_marked(process: &Process, marker: &str) -> bool {
+    let (name, value) = marker.split_once('=').expect("a marker is a variable");
+    process.environ().is_ok_and(|all| all.get(OsStr::new(name)).is_some_and(|it| it == value))
 }
 
 fn processes(target: &Path, marker: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for pid in other_pids() {
-        let exe = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
+    for process in other_processes() {
+        let exe = process.exe().unwrap_or_default();
         let ours = exe.starts_with(target)
             && exe.file_name().is_some_and(|name| name == "kvnode" || name == "kvcli");
-        if is_marked(pid, marker) || ours {
-            let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            found.push(format!("{pid} {}", String::from_utf8_lossy(&command).replace('\0', " ")));
+        if is_marked(&process, marker) || ours {
+            let command = process.cmdline().unwrap_or_default().join(" ");
+            found.push(format!("{} {command}", process.pid));
         }
     }
     found

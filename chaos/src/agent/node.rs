@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::sockets;
 use crate::exit::{Exit, Failure};
 use crate::host::programs;
-use crate::process::Process;
+use crate::process::{self, Process};
 
 /// The prefix of the process name by which a node is recognised.
 const PROGRAM: &str = "kvnode";
@@ -332,7 +332,7 @@ pub(super) fn reap_later(mut child: std::process::Child) {
 }
 
 fn runs_systemd() -> bool {
-    let is_first = std::fs::read_to_string("/proc/1/comm").is_ok_and(|name| name == "systemd\n");
+    let is_first = process::stat(1).is_some_and(|first| first.comm == "systemd");
     is_first && Path::new("/run/systemd/system").is_dir()
 }
 
@@ -349,22 +349,17 @@ fn property(unit: &str, name: &str) -> Option<String> {
 /// service, such as cron, has none.
 fn unit_of(process: Process) -> Option<String> {
     // 0::/system.slice/system-kvnode.slice/kvnode@n1.service
-    let groups = std::fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).ok()?;
-    let mut names = groups.lines().filter_map(|line| line.rsplit('/').next());
+    let groups = procfs::process::Process::new(process.pid).ok()?.cgroups().ok()?.0;
+    let mut names = groups.iter().filter_map(|group| group.pathname.rsplit('/').next());
     let unit = names.find(|name| name.ends_with(".service")).filter(|_| runs_systemd())?;
     (property(unit, "MainPID")? == process.pid.to_string()).then(|| unit.to_owned())
 }
 
 /// Returns every address on which a `kvnode` process of this host listens, each with its process.
 fn kvnodes() -> impl Iterator<Item = Listening> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let is_kvnode = |entry: &std::fs::DirEntry| {
-        std::fs::read(entry.path().join("comm"))
-            .is_ok_and(|name| name.starts_with(PROGRAM.as_bytes()))
-    };
-    let process =
-        |entry: std::fs::DirEntry| Process::find(entry.file_name().to_str()?.parse().ok()?);
-    entries.filter(is_kvnode).filter_map(process).flat_map(|process| {
+    let all = process::all().filter_map(|process| process.stat().ok());
+    let kvnodes = all.filter(|stat| stat.comm.starts_with(PROGRAM));
+    kvnodes.filter_map(|stat| Process::find(stat.pid)).flat_map(|process| {
         sockets::listeners(process.pid)
             .into_iter()
             .map(move |listener| Listening { process, listener })

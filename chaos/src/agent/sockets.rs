@@ -1,12 +1,13 @@
 //! The TCP sockets of a process, as /proc shows them.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
+
+use procfs::net::TcpState;
+use procfs::process::{FDInfo, FDTarget, Process};
 
 /// A TCP socket in our network namespace.
 pub(crate) struct Socket {
-    inode: u64,
     pub(crate) local: SocketAddr,
     /// The other end of the connection, or `None` if the socket listens.
     pub(crate) remote: Option<SocketAddr>,
@@ -14,44 +15,24 @@ pub(crate) struct Socket {
 
 /// Returns the TCP sockets that a process has open in our network namespace.
 pub(crate) fn of_process(pid: i32) -> Vec<Socket> {
-    let inode = |entry: io::Result<std::fs::DirEntry>| {
-        let target = std::fs::read_link(entry.ok()?.path()).ok()?;
-        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    let inode = |file: FDInfo| match file.target {
+        FDTarget::Socket(inode) => Some(inode),
+        _ => None,
     };
-    let entries = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten();
-    let inodes: BTreeSet<u64> = entries.filter_map(inode).collect();
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string);
-    let all = tables.iter().flatten().flat_map(|table| table.lines()).filter_map(parse);
-    all.filter(|socket| inodes.contains(&socket.inode)).collect()
+    let Ok(files) = Process::new(pid).and_then(|process| process.fd()) else { return Vec::new() };
+    let inodes: BTreeSet<u64> = files.flatten().filter_map(inode).collect();
+    let all = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
+    all.filter(|socket| inodes.contains(&socket.inode))
+        .map(|socket| Socket {
+            local: socket.local_address,
+            remote: (socket.state != TcpState::Listen).then_some(socket.remote_address),
+        })
+        .collect()
 }
 
 /// Returns the addresses on which a process listens.
 pub(super) fn listeners(pid: i32) -> Vec<SocketAddr> {
     of_process(pid).iter().filter(|socket| socket.remote.is_none()).map(|it| it.local).collect()
-}
-
-/// Parses a line of /proc/net/tcp or tcp6.
-fn parse(line: &str) -> Option<Socket> {
-    const LISTEN: &str = "0A";
-    let fields = Vec::from_iter(line.split_whitespace());
-    let [_, local, remote, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
-    let remote = parse_address(remote).filter(|_| state != LISTEN);
-    Some(Socket { inode: inode.parse().ok()?, local: parse_address(local)?, remote })
-}
-
-/// Parses an address and a port. The address is written as hexadecimal words of 32 bits, each in
-/// the byte order of the machine.
-fn parse_address(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..address.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let address: IpAddr = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(bytes) => Ipv4Addr::from(bytes).into(),
-        Err(_) => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).into(),
-    };
-    Some(SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use nix::unistd::Pid;
 use super::namespaces::NetNs;
 use crate::exit::{Exit, Failure};
 use crate::journal::MARK;
+use crate::process;
 
 /// How long killed processes may take to end.
 const KILL_WAIT: Duration = Duration::from_secs(10);
@@ -116,9 +117,8 @@ impl HostProcesses {
     pub(crate) fn pids(&self) -> Vec<i32> {
         let ours = std::fs::read_link("/proc/self/ns/pid").ok();
         let namespace = |pid: i32, kind| std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        process::all()
+            .map(|process| process.pid)
             .filter(|pid| namespace(*pid, "net").as_ref() == Some(&self.network))
             .filter(|pid| namespace(*pid, "pid") != ours)
             .collect()
@@ -147,9 +147,7 @@ impl HostProcesses {
         let pids = self.signal(Signal::SIGKILL);
         let deadline = Instant::now() + KILL_WAIT;
         let lives = |pid: &i32| {
-            std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| {
-                !status.contains("State:\tZ") || !status.contains("Threads:\t1\n")
-            })
+            process::stat(*pid).is_some_and(|stat| stat.state != 'Z' || stat.num_threads > 1)
         };
         while pids.iter().any(lives) && Instant::now() < deadline {
             // sleeps because only a parent can wait for a process

@@ -3,6 +3,7 @@
 //! Namespaces, interfaces, rules and mounts end with the processes in them. So processes are killed
 //! first, then files are restored.
 
+use std::ffi::OsStr;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -139,10 +140,9 @@ fn kill_supervisor(dir: &Path) -> Result<(), Failure> {
 /// Kills all processes whose environment variable `CHAOS_RUN` equals `mark`, until none is left;
 /// returns how many there were.
 fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
-    let wanted = format!("{MARK}={mark}");
     let mut seen = std::collections::BTreeSet::new();
     loop {
-        let marked = marked(&wanted)
+        let marked = marked(mark)
             .map_err(|error| Exit::Io.with_message(format!("cannot read /proc: {error}")))?;
         if marked.is_empty() {
             return Ok(seen.len());
@@ -160,23 +160,14 @@ fn end_marked(mark: &str, deadline: Instant) -> Result<usize, Failure> {
     }
 }
 
-/// Returns the ids of the processes that have the entry `wanted` in their environment. Processes of
-/// other users are skipped: we may not read theirs, and none is ours.
-fn marked(wanted: &str) -> io::Result<Vec<i32>> {
-    let mut marked = Vec::new();
-    for entry in std::fs::read_dir("/proc")? {
-        let entry = entry?;
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else {
-            continue;
-        };
-        let Ok(environment) = std::fs::read(entry.path().join("environ")) else { continue };
-        if environment.split(|byte| *byte == 0).any(|variable| variable == wanted.as_bytes())
-            && pid != std::process::id().cast_signed()
-        {
-            marked.push(pid);
-        }
-    }
-    Ok(marked)
+/// Returns the ids of the other processes whose `CHAOS_RUN` equals `mark`. Processes of other users
+/// are skipped: we may not read their environment, and none is ours.
+fn marked(mark: &str) -> procfs::ProcResult<Vec<i32>> {
+    let is_marked = |process: &procfs::process::Process| {
+        process.environ().is_ok_and(|all| all.get(OsStr::new(MARK)).is_some_and(|it| it == mark))
+    };
+    let pids = procfs::process::all_processes()?.flatten().filter(is_marked).map(|it| it.pid);
+    Ok(pids.filter(|pid| *pid != std::process::id().cast_signed()).collect())
 }
 
 #[cfg(test)]

@@ -102,22 +102,14 @@ fn processes(dir: &Path) -> Vec<String> {
     };
     let marks: BTreeSet<String> = journal.lines().filter_map(mark).collect();
     let mut found = Vec::new();
-    for entry in std::fs::read_dir("/proc").expect("/proc") {
-        let path = entry.expect("an entry").path();
-        let read = |name: &str| {
-            std::fs::read(path.join(name))
-                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-                .unwrap_or_default()
-        };
-        let environment = read("environ");
-        let line = read("cmdline");
-        let is_marked = environment
-            .split('\0')
-            .filter_map(|variable| variable.strip_prefix("CHAOS_RUN="))
-            .any(|mark| marks.contains(mark));
+    for process in tests::process::all() {
+        let line = process.cmdline().unwrap_or_default().join(" ");
+        let environment = process.environ().unwrap_or_default();
+        let mark = environment.get(std::ffi::OsStr::new("CHAOS_RUN"));
+        let is_marked = mark.is_some_and(|mark| marks.contains(&*mark.to_string_lossy()));
         let is_ours = line.contains(dir.to_str().expect("text")) && line.contains("supervise");
         if is_marked || is_ours {
-            found.push(format!("{}: {}", path.display(), line.replace('\0', " ")));
+            found.push(format!("{}: {line}", process.pid));
         }
     }
     found
@@ -130,13 +122,12 @@ type Networks = BTreeMap<String, File>;
 /// Returns the namespaces that another process still uses or holds open.
 fn still_there(networks: &Networks) -> Vec<String> {
     let mut seen = Vec::new();
-    for entry in std::fs::read_dir("/proc").expect("/proc") {
-        let path = entry.expect("an entry").path();
-        let pid = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
+    for process in tests::process::all() {
+        let path = Path::new("/proc").join(process.pid.to_string());
         let link =
             |path: &Path| std::fs::read_link(path).map(|link| link.to_string_lossy().into_owned());
         seen.extend(link(&path.join("ns/net")));
-        if pid.is_some_and(|pid| pid != std::process::id()) {
+        if process.pid != std::process::id().cast_signed() {
             let descriptors = std::fs::read_dir(path.join("fd")).into_iter().flatten().flatten();
             seen.extend(descriptors.filter_map(|entry| link(&entry.path()).ok()));
         }

@@ -25,13 +25,7 @@ fn active_faults(up: &Up) -> Vec<Value> {
 
 /// Counts the processes that have this directory on their command line.
 fn processes_of(dir: &Path) -> usize {
-    let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
-    let lines = entries.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
-    lines
-        .filter(|line| {
-            line.split(|byte| *byte == 0).any(|word| word == dir.as_os_str().as_encoded_bytes())
-        })
-        .count()
+    tests::process::command_lines().filter(|line| line.iter().any(|word| dir == word)).count()
 }
 
 #[test]

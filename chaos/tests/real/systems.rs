@@ -64,12 +64,12 @@ fn page_of(system: &str, flags: &[&str], code: i32) -> String {
 /// Returns the states of the processes that were started for nodes and clients with data under
 /// `dir`.
 fn processes(dir: &Path) -> Vec<char> {
-    let mark = format!("CHAOS_DATA={}", dir.display());
-    let state = |entry: fs::DirEntry| {
-        fs::read_to_string(entry.path().join("environ")).ok().filter(|it| it.contains(&mark))?;
-        fs::read_to_string(entry.path().join("stat")).ok()?.rsplit_once(") ")?.1.chars().next()
-    };
-    fs::read_dir("/proc").expect("/proc").flatten().filter_map(state).collect()
+    let started = tests::process::all().filter(|process| {
+        let environment = process.environ().unwrap_or_default();
+        let data = environment.get(std::ffi::OsStr::new("CHAOS_DATA"));
+        data.is_some_and(|data| Path::new(data).starts_with(dir))
+    });
+    started.filter_map(|process| Some(process.stat().ok()?.state)).collect()
 }
 
 #[test]

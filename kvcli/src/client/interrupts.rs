@@ -137,10 +137,7 @@ pub(crate) fn terminating_signals() -> Vec<Signal> {
 
 /// Returns whether this process ignores the signal, as inherited from its parent.
 fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let ours = procfs::process::Process::myself().and_then(|process| process.stat());
     // Bit 0 of the mask stands for signal 1.
-    mask.unwrap_or_default() >> (signal as u64 - 1) & 1 == 1
+    ours.is_ok_and(|stat| stat.sigignore >> (signal as u64 - 1) & 1 == 1)
 }

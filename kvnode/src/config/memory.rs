@@ -1,9 +1,6 @@
 //! Derives a node's limits from the memory that it may use, and gives back what it no longer needs.
 
-use std::fs;
-
 use bytesize::ByteSize;
-use nix::unistd::{SysconfVar, sysconf};
 use node::limits::MEMORY_BYTES_MIN;
 
 use crate::exit::{Exit, Failure};
@@ -124,7 +121,6 @@ fn trim_heap() {
 
 /// Returns the resident memory of this process, in bytes.
 pub(crate) fn resident() -> Option<u64> {
-    let pages: u64 =
-        fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
-    pages.checked_mul(sysconf(SysconfVar::PAGE_SIZE).ok()??.try_into().ok()?)
+    let pages = procfs::process::Process::myself().ok()?.statm().ok()?.resident;
+    pages.checked_mul(procfs::page_size())
 }
