@@ -1,29 +1,27 @@
 //! A connection to etcd, for gRPC calls with one request and one response. etcd's JSON API would be
 //! simpler, but it can be turned off, and refuses users who log in with a certificate.
 
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Bytes;
-use hyper::client::conn::http2::{self, SendRequest};
-use hyper::{Request, Uri};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::Uri;
+use hyper_util::rt::TokioIo;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tonic::{Code, Status};
+use tonic::client::Grpc;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Request, Status};
+use tonic_prost::ProstCodec;
 
 use super::{Options, p521};
 use crate::messages::{AuthenticateRequest, AuthenticateResponse};
 
-/// The length of the prefix of a gRPC message: one byte for the compression flag, and four for the
-/// message's length.
-const PREFIX_LEN: usize = 5;
 const NO_ANSWER: &str = "no answer within --timeout";
 const NO_GRPC: &str = "no answer in gRPC: check the port, http or https, and --source-cert";
 
@@ -32,11 +30,8 @@ const LOGINS_MAX: usize = 3;
 /// The end of etcd's error for a token from before a change of its users or roles.
 const OUTDATED_TOKEN: &str = "revision of auth store is old";
 
-type Sender = SendRequest<Full<Bytes>>;
-
 pub(super) struct Etcd {
-    url: String,
-    sender: Sender,
+    channel: Channel,
     /// The name and password of `--source-user`.
     user: Option<AuthenticateRequest>,
     token: Mutex<Option<String>>,
@@ -46,15 +41,14 @@ pub(super) struct Etcd {
 impl Etcd {
     /// Connects to the etcd that is being imported, and logs in if `--source-user` is set.
     pub(super) async fn connect(options: &Options) -> Result<Etcd> {
-        let sender = timeout(options.timeout, dial(options)).await.context(NO_ANSWER)??;
+        let channel = timeout(options.timeout, dial(options)).await.context(NO_ANSWER)??;
         let split = |user: &String| {
             let (name, password) =
                 user.split_once(':').context("write --source-user as NAME:PASSWORD")?;
             anyhow::Ok(AuthenticateRequest { name: name.into(), password: password.into() })
         };
         let etcd = Etcd {
-            url: options.source.clone(),
-            sender,
+            channel,
             user: options.source_user.as_ref().map(split).transpose()?,
             token: Mutex::default(),
             timeout: options.timeout,
@@ -75,10 +69,10 @@ impl Etcd {
     }
 
     /// Calls a method such as `KV/Range`, and logs in again if the token has expired.
-    pub(super) async fn call<R: Message + Default>(
+    pub(super) async fn call<R: Message + Default + 'static>(
         &self,
         method: &str,
-        request: &impl Message,
+        request: &(impl Message + Clone + 'static),
     ) -> Result<R> {
         let mut logins_left = LOGINS_MAX;
         loop {
@@ -94,34 +88,28 @@ impl Etcd {
     }
 
     /// Makes one call. The inner error is etcd's answer, and the outer one says why there is none.
-    async fn send<R: Message + Default>(
+    async fn send<R: Message + Default + 'static>(
         &self,
         method: &str,
-        request: &impl Message,
+        request: &(impl Message + Clone + 'static),
         token: Option<&str>,
     ) -> Result<Result<R, Status>> {
-        let mut body = vec![0];
-        body.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
-        request.encode(&mut body)?;
-        let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.url))
-            .header("content-type", "application/grpc")
-            .header("te", "trailers");
+        let path = format!("/etcdserverpb.{method}").parse()?;
+        let mut request = Request::new(request.clone());
         if let Some(token) = token {
-            request = request.header("token", token);
+            request.metadata_mut().insert("token", token.parse()?);
         }
-        let request = request.body(body.into())?;
+        let mut client = Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         let exchange = async {
-            let (head, body) = self.sender.clone().send_request(request).await?.into_parts();
-            body.collect().await.map(|body| (head.headers, body))
+            client.ready().await.context(NO_GRPC)?;
+            match client.unary(request, path, ProstCodec::new()).await {
+                Ok(response) => Ok(Ok(response.into_inner())),
+                // Only a status that tonic has made from another error has a source.
+                Err(status) if status.source().is_some() => Err(explain(status).context(NO_GRPC)),
+                Err(status) => Ok(Err(status)),
+            }
         };
-        let (headers, body) =
-            timeout(self.timeout, exchange).await.context(NO_ANSWER)?.context(NO_GRPC)?;
-        let status = Status::from_header_map(body.trailers().unwrap_or(&headers));
-        let status = status.context(NO_GRPC)?;
-        if status.code() != Code::Ok {
-            return Ok(Err(status));
-        }
-        Ok(Ok(R::decode(body.to_bytes().get(PREFIX_LEN..).context(NO_GRPC)?)?))
+        timeout(self.timeout, exchange).await.context(NO_ANSWER)?
     }
 }
 
@@ -138,7 +126,7 @@ fn explain(status: Status) -> anyhow::Error {
     }
 }
 
-async fn dial(options: &Options) -> Result<Sender> {
+async fn dial(options: &Options) -> Result<Channel> {
     let url: Uri = options.source.parse()?;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let own = options.source_cert.as_deref().zip(options.source_key.as_deref());
@@ -149,10 +137,10 @@ async fn dial(options: &Options) -> Result<Sender> {
     };
     let tcp = TcpStream::connect((host, url.port_u16().unwrap_or(2379))).await?;
     tcp.set_nodelay(true)?;
-    let Some(mut config) = config else { return begin_http2(tcp).await };
+    let Some(mut config) = config else { return begin_http2(url, tcp).await };
     config.alpn_protocols = vec![b"h2".to_vec()];
     let tls = TlsConnector::from(Arc::new(config)).connect(host.to_owned().try_into()?, tcp);
-    begin_http2(tls.await.map_err(explain_tls)?).await
+    begin_http2(url, tls.await.map_err(explain_tls)?).await
 }
 
 fn explain_tls(error: std::io::Error) -> anyhow::Error {
@@ -166,13 +154,16 @@ fn explain_tls(error: std::io::Error) -> anyhow::Error {
     )
 }
 
+/// Makes a channel of one socket. It does not connect again after that has closed.
 async fn begin_http2(
+    url: Uri,
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<Sender> {
-    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(socket));
-    let (sender, connection) = handshake.await.context(NO_GRPC)?;
-    tokio::spawn(connection);
-    Ok(sender)
+) -> Result<Channel> {
+    let mut socket = Some(TokioIo::new(socket));
+    let connector = tower::service_fn(move |_| {
+        std::future::ready(socket.take().ok_or("the connection has closed"))
+    });
+    Endpoint::from(url).connect_with_connector(connector).await.context(NO_GRPC)
 }
 
 #[cfg(test)]
@@ -182,9 +173,11 @@ mod tests {
     use std::sync::atomic::Ordering::Relaxed;
 
     use futures_util::future::try_join_all;
-    use hyper::body::Incoming;
+    use http_body_util::{BodyExt as _, Full};
+    use hyper::body::{Bytes, Incoming};
     use hyper::server::conn::http2::Builder;
     use hyper::service::service_fn;
+    use hyper_util::rt::TokioExecutor;
 
     use super::*;
 
@@ -192,7 +185,7 @@ mod tests {
     /// `first_valid` with `refusal`.
     async fn mock(first_valid: usize, refusal: Status) -> Etcd {
         let login_count = AtomicUsize::new(0);
-        let respond = move |request: Request<Incoming>| {
+        let respond = move |request: hyper::Request<Incoming>| {
             let token = request.headers().get("token").map(|token| token.to_str().unwrap());
             let (token, status) = match token.map(|token| token.parse::<usize>().unwrap()) {
                 None => (login_count.fetch_add(1, Relaxed) + 1, Status::ok("")),
@@ -200,16 +193,18 @@ mod tests {
                 Some(token) => (token, Status::ok("")),
             };
             let message = AuthenticateResponse { header: None, token: token.to_string() };
-            let body = [vec![0; PREFIX_LEN], message.encode_to_vec()].concat();
-            let response = status.into_http::<()>().map(|()| Full::<Bytes>::from(body));
+            let prefix = vec![0, 0, 0, 0, u8::try_from(message.encoded_len()).unwrap()];
+            let body = Full::<Bytes>::from([prefix, message.encode_to_vec()].concat());
+            let mut trailers = hyper::HeaderMap::new();
+            status.add_header(&mut trailers).unwrap();
+            let response = hyper::Response::new(body.with_trailers(async { Some(Ok(trailers)) }));
             std::future::ready(Ok::<_, Infallible>(response))
         };
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let server = Builder::new(TokioExecutor::new());
         tokio::spawn(server.serve_connection(TokioIo::new(theirs), service_fn(respond)));
         Etcd {
-            url: "http://localhost".to_owned(),
-            sender: begin_http2(ours).await.unwrap(),
+            channel: begin_http2(Uri::from_static("http://localhost"), ours).await.unwrap(),
             user: Some(AuthenticateRequest::default()),
             token: Mutex::default(),
             timeout: Duration::from_secs(600),

@@ -5,71 +5,76 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use h2::client::{ResponseFuture, SendRequest};
-use h2::{RecvStream, SendStream};
-use hyper::HeaderMap;
+use anyhow::{Context as _, Result, anyhow};
+use futures_channel::mpsc::{self, UnboundedSender};
+use futures_util::stream::{BoxStream, StreamExt as _};
+use futures_util::{TryFutureExt as _, TryStreamExt as _};
 use prost::Message;
-use prost::bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
-
-/// The length of the header before each gRPC message: a compression flag, and four bytes with the
-/// length.
-const FRAME_HEADER_LEN: usize = 5;
+use tonic::client::Grpc;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
 
 /// A connection to one endpoint. It reads and writes only while one of its methods runs.
 pub(in crate::run) struct Connection {
     pub(in crate::run) endpoint: String,
     pub(in crate::run) timeout: Duration,
-    sender: SendRequest<Bytes>,
+    client: Grpc<Channel>,
     runtime: Runtime,
 }
 
-/// The request and response streams of one gRPC call.
-pub(in crate::run) struct Stream {
-    requests: SendStream<Bytes>,
-    response: ResponseFuture,
-    body: Option<RecvStream>,
-    received: Vec<u8>,
+/// The requests and responses of one call of `Watch`.
+pub(in crate::run) struct WatchStream {
+    requests: UnboundedSender<WatchRequest>,
+    responses: BoxStream<'static, Result<WatchResponse>>,
 }
 
 impl Connection {
     pub(in crate::run) fn open(endpoint: &str, timeout: Duration) -> Result<Connection> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
-        let sender = within(&runtime, timeout, async {
-            let socket = tokio::net::TcpStream::connect(endpoint).await?;
-            socket.set_nodelay(true)?;
-            let (sender, connection) = h2::client::handshake(socket).await?;
-            tokio::spawn(connection);
-            Ok(sender)
-        })?;
-        Ok(Connection { endpoint: endpoint.into(), timeout, sender, runtime })
+        let url = Endpoint::from_shared(format!("http://{endpoint}"))?;
+        let channel = within(&runtime, timeout, url.connect().err_into())?;
+        let client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
+        Ok(Connection { endpoint: endpoint.into(), timeout, client, runtime })
     }
 
-    pub(in crate::run) fn call<R: Message + Default>(
+    /// Calls a method such as `KV/Range`.
+    pub(in crate::run) fn call<R: Message + Default + 'static>(
         &mut self,
         method: &str,
-        request: &impl Message,
+        request: &(impl Message + Clone + 'static),
     ) -> Result<R> {
-        let mut stream = self.stream(method)?;
-        stream.send(request)?;
-        stream.requests.send_data(Bytes::new(), true)?;
-        let response = self.receive(&mut stream)?;
-        // Dropping a stream before its end would reset it, and servers limit resets.
-        within(&self.runtime, self.timeout, stream.next::<()>())?;
-        Ok(response)
+        within(&self.runtime, self.timeout, async {
+            let path = format!("/etcdserverpb.{method}").parse()?;
+            self.client.ready().await?;
+            let call = self.client.unary(Request::new(request.clone()), path, ProstCodec::new());
+            Ok(call.await.map_err(message_of)?.into_inner())
+        })
     }
 
-    pub(in crate::run) fn stream(&mut self, method: &str) -> Result<Stream> {
-        let head = hyper::Request::post(format!("http://{}/etcdserverpb.{method}", self.endpoint))
-            .header("content-type", "application/grpc")
-            .header("te", "trailers");
-        let (response, requests) = self.sender.send_request(head.body(())?, false)?;
-        Ok(Stream { requests, response, body: None, received: Vec::new() })
+    /// Prepares a call of `Watch`, which begins with the first [`Connection::receive`].
+    pub(in crate::run) fn watch(&self) -> WatchStream {
+        let (requests, unsent) = mpsc::unbounded();
+        let mut client = self.client.clone();
+        let call = async move {
+            let path = "/etcdserverpb.Watch/Watch".parse()?;
+            client.ready().await?;
+            let call = client.streaming(Request::new(unsent), path, ProstCodec::new());
+            anyhow::Ok(call.await.map_err(message_of)?.into_inner().map_err(message_of))
+        };
+        WatchStream { requests, responses: call.try_flatten_stream().boxed() }
     }
 
-    pub(in crate::run) fn receive<R: Message + Default>(&self, stream: &mut Stream) -> Result<R> {
-        within(&self.runtime, self.timeout, stream.next())?.context("the stream has ended")
+    pub(in crate::run) fn receive(&self, stream: &mut WatchStream) -> Result<WatchResponse> {
+        within(&self.runtime, self.timeout, stream.responses.try_next())?
+            .context("the stream has ended")
+    }
+}
+
+impl WatchStream {
+    pub(in crate::run) fn send(&self, request: WatchRequest) -> Result<()> {
+        Ok(self.requests.unbounded_send(request)?)
     }
 }
 
@@ -77,46 +82,8 @@ fn within<T>(on: &Runtime, limit: Duration, work: impl Future<Output = Result<T>
     on.block_on(async { tokio::time::timeout(limit, work).await? })
 }
 
-impl Stream {
-    pub(in crate::run) fn send(&mut self, request: &impl Message) -> Result<()> {
-        let mut frame = vec![0];
-        frame.extend(u32::try_from(request.encoded_len())?.to_be_bytes());
-        request.encode(&mut frame)?;
-        Ok(self.requests.send_data(frame.into(), false)?)
-    }
-
-    async fn next<R: Message + Default>(&mut self) -> Result<Option<R>> {
-        let body = match &mut self.body {
-            Some(body) => body,
-            None => {
-                let response = (&mut self.response).await?;
-                check_status(response.headers())?;
-                self.body.insert(response.into_body())
-            }
-        };
-        loop {
-            if let Some(([_, len @ ..], rest)) =
-                self.received.split_first_chunk::<FRAME_HEADER_LEN>()
-                && let Some(bytes) = rest.get(..u32::from_be_bytes(*len) as usize)
-            {
-                let message = R::decode(bytes)?;
-                self.received.drain(..FRAME_HEADER_LEN + bytes.len());
-                return Ok(Some(message));
-            }
-            let Some(chunk) = body.data().await.transpose()? else {
-                return check_status(&body.trailers().await?.unwrap_or_default()).map(|()| None);
-            };
-            body.flow_control().release_capacity(chunk.len())?;
-            self.received.extend_from_slice(&chunk);
-        }
-    }
-}
-
-fn check_status(headers: &HeaderMap) -> Result<()> {
-    if let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") {
-        bail!("{}", headers.get("grpc-message").unwrap_or(code).to_str()?);
-    }
-    Ok(())
+fn message_of(status: Status) -> anyhow::Error {
+    anyhow!("{}", status.message())
 }
 
 /// Defines protobuf messages. Each field has its name, its type, and the arguments of `#[prost]`.

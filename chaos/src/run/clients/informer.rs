@@ -110,7 +110,7 @@ impl Client {
         for informer in informers.iter_mut().filter(|informer| informer.next.is_none()) {
             informer.next = Some(self.list(&mut etcd, informer.watcher.prefix)? + 1);
         }
-        let mut stream = etcd.stream("Watch/Watch")?;
+        let mut stream = etcd.watch();
         for Informer { watcher: Watcher { prefix, .. }, next } in informers.iter() {
             let create = WatchCreate {
                 key: (*prefix).into(),
@@ -119,7 +119,7 @@ impl Client {
                 progress_notify: true,
                 prev_kv: true,
             };
-            stream.send(&WatchRequest { create: Some(create), progress: None })?;
+            stream.send(WatchRequest { create: Some(create), progress: None })?;
         }
         etcd.timeout += duration / 4;
         let began = Instant::now();
@@ -127,7 +127,7 @@ impl Client {
         while (began.elapsed() < duration || ids.len() < informers.len())
             && !goal.map_or(self.is_over(), |goal| have_reached(informers, goal))
         {
-            let response: WatchResponse = etcd.receive(&mut stream)?;
+            let response = etcd.receive(&mut stream)?;
             if response.created {
                 ids.push(response.watch_id);
             }
@@ -138,7 +138,7 @@ impl Client {
             }
             ensure!(!response.canceled, "a revision is compacted");
             if ids.len() == informers.len() && (goal.is_some() || self.rng.u32(..16) == 0) {
-                stream.send(&WatchRequest { create: None, progress: Some(()) })?;
+                stream.send(WatchRequest { create: None, progress: Some(()) })?;
             }
             if self.rng.u32(..2_000) == 0 {
                 self.pause(500); // a slow reader
