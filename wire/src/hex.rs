@@ -2,17 +2,8 @@
 //! comment.
 
 pub(crate) fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text
-        .lines()
-        .flat_map(|line| line.split('#').next().unwrap_or_default().chars())
-        .filter(|c| !c.is_whitespace())
-        .map(|c| {
-            u8::try_from(
-                c.to_digit(16).unwrap_or_else(|| panic!("{c:?} is no hex digit in {text:?}")),
-            )
-            .unwrap()
-        })
-        .collect();
-    assert!(digits.len().is_multiple_of(2), "half a byte in {text:?}");
-    digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect()
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    let digits: String = lines.flat_map(str::split_whitespace).collect();
+    let bytes = data_encoding::HEXLOWER_PERMISSIVE.decode(digits.as_bytes());
+    bytes.unwrap_or_else(|error| panic!("{error} in {text:?}"))
 }

@@ -140,7 +140,7 @@ impl Execution {
     ) -> Result<(), Failure> {
         let began = Instant::now();
         let mut due = self.steps.clone().into_iter().enumerate().peekable();
-        let mut status_line = StatusLine::new(io::stderr(), io::stderr().is_terminal());
+        let mut status_line = StatusLine::new();
         // A fault that began late still gets its time, or the system could not serve during it.
         while began.elapsed() < scenario.time
             || self.active.iter().any(|it| it.end <= scenario.time)

@@ -1,8 +1,8 @@
 //! The size of the terminal on standard output, and whether to use colours.
 
-use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 
+use anstream::{AutoStream, ColorChoice};
 use clap::builder::styling::AnsiColor;
 use terminal_size::{Height, Width};
 
@@ -29,7 +29,7 @@ impl Terminal {
         Terminal {
             width,
             height,
-            has_colours: stdout.is_terminal() && wants_colours(|name| std::env::var_os(name)),
+            has_colours: stdout.is_terminal() && AutoStream::choice(&stdout) != ColorChoice::Never,
         }
     }
 
@@ -39,31 +39,12 @@ impl Terminal {
     }
 }
 
-/// Returns whether the environment allows colours. `TERM=dumb` disables them, and so does a
-/// non-empty `NO_COLOR` (<https://no-color.org>).
-fn wants_colours(env: impl Fn(&str) -> Option<OsString>) -> bool {
-    env("NO_COLOR").is_none_or(|value| value.is_empty())
-        && env("TERM").is_none_or(|term| term != "dumb")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn colours_can_be_switched_off() {
-        for (name, value, wants) in [
-            ("NO_COLOR", "1", false),
-            ("NO_COLOR", "", true),
-            ("TERM", "dumb", false),
-            ("TERM", "xterm", true),
-        ] {
-            assert_eq!(
-                wants_colours(|asked| (asked == name).then(|| value.into())),
-                wants,
-                "{name}={value}"
-            );
-        }
+    fn text_is_painted_only_if_the_terminal_has_colours() {
         let terminal = Terminal { width: 80, height: None, has_colours: true };
         assert_eq!(terminal.paint(AnsiColor::Red, "no"), "\x1b[31mno\x1b[0m");
         assert_eq!(Terminal { has_colours: false, ..terminal }.paint(AnsiColor::Red, "no"), "no");

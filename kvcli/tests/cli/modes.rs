@@ -13,9 +13,15 @@ use crate::program::{command_at, run_at};
 /// Runs `kvcli` on a pseudo-terminal, and returns its exit code and its output without carriage
 /// returns.
 fn on_terminal(node: &Fake, args: &[&str]) -> (Option<i32>, String) {
+    on_terminal_with(node, args, &[])
+}
+
+/// Does the same as `on_terminal`, with these variables in the environment.
+fn on_terminal_with(node: &Fake, args: &[&str], env: &[(&str, &str)]) -> (Option<i32>, String) {
     let OpenptyResult { master, slave } = openpty(None, None).expect("a terminal");
     let mut child = command_at(&[node])
         .args(args)
+        .envs(env.iter().copied())
         .stdout(slave.try_clone().expect("a second name for it"))
         .stderr(slave)
         .spawn()
@@ -25,6 +31,18 @@ fn on_terminal(node: &Fake, args: &[&str]) -> (Option<i32>, String) {
     let _ = File::from(master).read_to_end(&mut text);
     let code = child.wait().expect("kvcli ends").code();
     (code, String::from_utf8_lossy(&text).replace('\r', ""))
+}
+
+#[test]
+fn colours_can_be_switched_off() {
+    let node = Fake::new(Behaviour::Serves);
+    for (no_color, term, has_colours) in
+        [("1", "xterm", false), ("", "xterm", true), ("", "dumb", false)]
+    {
+        let env = [("NO_COLOR", no_color), ("TERM", term)];
+        let (_, text) = on_terminal_with(&node, &["status"], &env);
+        assert_eq!(text.contains('\x1b'), has_colours, "{env:?}: {text}");
+    }
 }
 
 #[test]

@@ -59,6 +59,9 @@ pub(crate) fn command() -> Command {
     for variable in ["KVCLI_ENDPOINTS", "KVCLI_TIMEOUT", "KVCLI_OUTPUT", "KVCLI_NAMESPACE"] {
         command.env_remove(variable);
     }
+    for about_colours in ["CI", "CLICOLOR", "CLICOLOR_FORCE"] {
+        command.env_remove(about_colours);
+    }
     command.env("KVCLI_CONFIG", "/dev/null").env("NO_COLOR", "1").stdin(Stdio::null());
     command
 }

@@ -1,25 +1,34 @@
 //! Shows the progress of a long command on a terminal.
 
-use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// Interval of progress messages.
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+
+/// The interval between two updates. A command that ends sooner shows no progress.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The terminal codes that go to the start of the line and erase it.
-const CLEAR_LINE: &str = "\r\x1b[K";
+const TEXT: &str = "{msg}";
+const BYTES: &str = "{msg} {bytes}, {bytes_per_sec}";
+const BYTES_OF_TOTAL: &str = "{msg} [{bar:25}] {percent:>3} %  {bytes}, {bytes_per_sec}";
 
 /// A progress line on standard error, which each message replaces. Shows nothing unless that is a
 /// terminal.
 pub struct Progress {
+    bar: ProgressBar,
+    is_visible: bool,
     began: Instant,
-    /// The time of the last message. `None`: stderr is not a terminal.
-    shown: Option<Instant>,
+    updated: Instant,
 }
 
 impl Progress {
     pub fn begin() -> Progress {
+        Progress::on(ProgressDrawTarget::stderr())
+    }
+
+    fn on(target: ProgressDrawTarget) -> Progress {
         let began = Instant::now();
-        Progress { began, shown: io::stderr().is_terminal().then_some(began) }
+        let is_visible = !target.is_hidden();
+        let bar = ProgressBar::with_draw_target(None, target).with_finish(ProgressFinish::AndClear);
+        Progress { bar, is_visible, began, updated: began }
     }
 
     pub fn elapsed(&self) -> Duration {
@@ -28,62 +37,97 @@ impl Progress {
 
     /// Returns how long the caller may block before it should call `show` again.
     pub fn wait(&self) -> Duration {
-        if self.shown.is_some() { INTERVAL } else { Duration::from_secs(3600) }
+        if self.is_visible { INTERVAL } else { Duration::from_secs(3600) }
     }
 
     /// Replaces the progress line, unless it was updated less than `INTERVAL` ago. `text` gets the
     /// time since the beginning.
     pub fn show(&mut self, text: impl FnOnce(Duration) -> String) {
-        if let Some(shown) = &mut self.shown
-            && shown.elapsed() >= INTERVAL
-        {
-            *shown = Instant::now();
-            // A failure to show progress must not stop the command.
-            let _ = write!(io::stderr(), "{CLEAR_LINE}{}", text(self.began.elapsed()));
+        if self.is_due() {
+            self.draw(TEXT, text(self.elapsed()), 0, 0);
         }
     }
 
     /// Shows a progress bar for `done` of `total` bytes, labelled with `doing`. Without a total it
     /// shows only the number of bytes done.
     pub fn show_bytes(&mut self, doing: &str, done: u64, total: Option<u64>) {
-        self.show(|time| bar(doing, done, total, time));
+        if self.is_due() {
+            let total = total.unwrap_or(0);
+            self.draw(if total == 0 { BYTES } else { BYTES_OF_TOTAL }, doing.into(), done, total);
+        }
     }
 
     /// Clears the progress line, and turns off all further progress output.
     pub fn hide(&mut self) {
         self.clear();
-        self.shown = None;
+        self.is_visible = false;
     }
 
+    /// Clears the progress line until the next message.
     pub fn clear(&self) {
-        if self.shown.is_some_and(|shown| shown != self.began) {
-            let _ = write!(io::stderr(), "{CLEAR_LINE}");
-        }
+        self.bar.finish_and_clear();
     }
-}
 
-fn bar(doing: &str, done: u64, total: Option<u64>, time: Duration) -> String {
-    let amount =
-        format!("{} MiB, {:.0} MiB/s", done >> 20, (done >> 20) as f64 / time.as_secs_f64());
-    let Some(percent) = total.and_then(|total| (done.min(total) * 100).checked_div(total)) else {
-        return format!("{doing} {amount}");
-    };
-    let cells: String = (1..=25).map(|cell| if 4 * cell <= percent { '#' } else { '-' }).collect();
-    format!("{doing} [{cells}] {percent:3} %  {amount}")
+    fn is_due(&self) -> bool {
+        self.is_visible && self.updated.elapsed() >= INTERVAL
+    }
+
+    fn draw(&mut self, template: &str, message: String, done: u64, total: u64) {
+        self.updated = Instant::now();
+        let style = ProgressStyle::with_template(template).expect("the templates are valid");
+        self.bar.set_style(style.progress_chars("#-"));
+        self.bar.set_message(message);
+        if self.bar.is_finished() {
+            self.bar.reset();
+        }
+        self.bar.update(|state| {
+            state.set_len(total);
+            state.set_pos(done);
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+    use std::io::Seek as _;
+
+    use console::Term;
+
     use super::*;
+
+    /// Returns a progress line that is written to `file`, and is due.
+    fn progress_in(file: &File) -> Progress {
+        let terminal = Term::read_write_pair(file.try_clone().unwrap(), file.try_clone().unwrap());
+        let mut progress = Progress::on(ProgressDrawTarget::term_like(Box::new(terminal)));
+        progress.updated -= INTERVAL;
+        progress
+    }
+
+    /// Returns the last line that is drawn for 8 MiB of `total`.
+    fn shown(total: Option<u64>) -> String {
+        let mut file = tempfile::tempfile().unwrap();
+        progress_in(&file).show_bytes("reading", 8 << 20, total);
+        file.rewind().unwrap();
+        let written = std::io::read_to_string(file).unwrap();
+        written[written.rfind("reading").unwrap()..].to_owned()
+    }
 
     #[test]
     fn a_progress_bar_is_shown_only_with_a_total_and_stops_at_100_percent() {
-        let shown = |total| bar("reading", 8 << 20, total, Duration::from_secs(2));
-        assert_eq!(
-            shown(Some(40 << 20)),
-            "reading [#####--------------------]  20 %  8 MiB, 4 MiB/s"
-        );
+        let fifth = shown(Some(40 << 20));
+        assert!(fifth.starts_with("reading [#####--------------------]  20 %  8.00 MiB"), "{fifth}");
         assert!(shown(Some(1)).contains("#] 100 %"));
-        assert_eq!([shown(None), shown(Some(0))], ["reading 8 MiB, 4 MiB/s"; 2]);
+        for total in [None, Some(0)] {
+            assert!(shown(total).starts_with("reading 8.00 MiB, "));
+        }
+    }
+
+    #[test]
+    fn errors_in_writing_to_the_terminal_are_ignored() {
+        let mut progress = progress_in(&File::options().write(true).open("/dev/full").unwrap());
+        progress.show(|_| "nobody sees this".into());
+        progress.clear();
+        assert!(progress.bar.is_finished());
     }
 }

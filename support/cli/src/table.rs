@@ -1,29 +1,19 @@
 //! Formats text in aligned columns.
 
+use std::io::Write as _;
+
+use tabwriter::TabWriter;
+
 /// Formats `rows` as aligned text, with one line per row. Columns are as wide as their widest cell,
 /// with two blanks between them and none at the end of a line.
 pub fn table<C: AsRef<str>>(rows: &[impl AsRef<[C]>]) -> String {
-    let columns = rows.iter().map(|row| row.as_ref().len()).max().unwrap_or(0);
-    let width = |column| {
-        rows.iter()
-            .filter_map(|row| Some(row.as_ref().get::<usize>(column)?.as_ref().chars().count()))
-            .max()
-    };
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let line = |row: &[C]| {
-        // `format!` panics at widths above 65,535. The last column needs no padding.
-        let padded = |(column, cell): (usize, &C)| {
-            let blanks = if column + 1 < row.len() {
-                widths[column] - cell.as_ref().chars().count()
-            } else {
-                0
-            };
-            cell.as_ref().to_owned() + &" ".repeat(blanks)
-        };
-        let cells = row.iter().enumerate().map(padded);
-        format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
-    };
-    rows.iter().map(|row| line(row.as_ref())).collect()
+    let mut writer = TabWriter::new(Vec::new()).minwidth(0);
+    for row in rows {
+        let cells = Vec::from_iter(row.as_ref().iter().map(AsRef::as_ref));
+        writeln!(writer, "{}", cells.join("\t")).expect("memory takes every write");
+    }
+    let aligned = writer.into_inner().expect("memory takes every write");
+    String::from_utf8_lossy(&aligned).lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
 }
 
 #[cfg(test)]
