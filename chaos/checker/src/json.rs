@@ -23,8 +23,7 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead, Read, Write};
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD as STANDARD;
+use data_encoding::BASE64;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::recording::{Answer, Call, Name, Op, OpError, Outcome, Recording};
@@ -287,7 +286,7 @@ fn bytes(field: &'static str, text: Text<'_>, b64: Text<'_>) -> Result<Option<Ve
         (Some(_), Some(_)) => Err(LineError::Twice(field)),
         (Some(text), None) => Ok(Some(text.into_owned().into_bytes())),
         (None, Some(b64)) => {
-            STANDARD.decode(b64.as_bytes()).map(Some).map_err(|_| LineError::Base64(field))
+            BASE64.decode(b64.as_bytes()).map(Some).map_err(|_| LineError::Base64(field))
         }
         (None, None) => Ok(None),
     }
@@ -298,7 +297,7 @@ fn bytes(field: &'static str, text: Text<'_>, b64: Text<'_>) -> Result<Option<Ve
 fn notation(bytes: &[u8]) -> (Text<'_>, Text<'static>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(Cow::Borrowed(text)), None),
-        Err(_) => (None, Some(Cow::Owned(STANDARD.encode(bytes)))),
+        Err(_) => (None, Some(Cow::Owned(BASE64.encode(bytes)))),
     }
 }
 
@@ -347,7 +346,7 @@ impl<'a> Line<'a> {
                     (_, Some(_), Some(_)) => return Err(LineError::Twice("result")),
                     (true, None, None) => return Err(missing("result")),
                     (_, None, Some(b64)) => Answer::Value(Some(
-                        STANDARD.decode(b64.as_bytes()).map_err(|_| LineError::Base64("result"))?,
+                        BASE64.decode(b64.as_bytes()).map_err(|_| LineError::Base64("result"))?,
                     )),
                     (_, Some(Found::Value(text)), None) => {
                         Answer::Value(Some(text.into_owned().into_bytes()))

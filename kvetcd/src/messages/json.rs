@@ -1,8 +1,7 @@
 //! Messages as JSON. Bytes are base64, 64-bit numbers are strings, and defaults are left out. Input
 //! may also have plain numbers, names in camel case, and unknown fields.
 
-use base64::Engine as _;
-use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
+use data_encoding::{BASE64, BASE64_NOPAD};
 use serde_json::Value;
 
 /// The JSON encoding of a message or a field. For an enum, `names` lists its variants by number,
@@ -75,13 +74,13 @@ impl Json for Vec<u8> {
         let text = value.as_str().ok_or("expected a string in base64")?;
         // The program `base64` breaks lines, and some encoders use the alphabet for URLs.
         let text = text.replace(['\r', '\n'], "").replace('-', "+").replace('_', "/");
-        let bytes = BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('='));
+        let bytes = BASE64_NOPAD.decode(text.trim_end_matches('=').as_bytes());
         bytes.map_err(|error| format!("expected base64: {error}"))
     }
 
     fn write(&self, _: &[&str], out: &mut String) {
         out.push('"');
-        BASE64_STANDARD.encode_string(self, out);
+        BASE64.encode_append(self, out);
         out.push('"');
     }
 }

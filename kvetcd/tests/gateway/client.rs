@@ -4,7 +4,7 @@
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use data_encoding::BASE64;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -295,7 +295,7 @@ const BYTES: [&str; 4] = ["key", "keys", "range_end", "value"];
 
 fn encoded(request: Value) -> Value {
     mapped(request, "", &|name, value| match value.as_str() {
-        Some(text) if BYTES.contains(&name) => BASE64_STANDARD.encode(text).into(),
+        Some(text) if BYTES.contains(&name) => BASE64.encode(text.as_bytes()).into(),
         _ => value,
     })
 }
@@ -303,7 +303,7 @@ fn encoded(request: Value) -> Value {
 fn decoded(response: Value) -> Value {
     mapped(response, "", &|name, value| match value.as_str() {
         Some(text) if BYTES.contains(&name) => {
-            String::from_utf8_lossy(&BASE64_STANDARD.decode(text).unwrap()).into()
+            String::from_utf8_lossy(&BASE64.decode(text.as_bytes()).unwrap()).into()
         }
         Some(text) if let Ok(number) = text.parse::<i64>() => number.into(),
         _ => value,
