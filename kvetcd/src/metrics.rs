@@ -193,8 +193,18 @@ impl Metrics {
         let open = process.and_then(|process| process.fd_count().ok()).map(|count| count as u64);
         let page_len = procfs::page_size();
         let open_max = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft);
-        gauge(all, "resident_memory_bytes", "Memory in use", pages.map(|it| it.resident * page_len));
-        gauge(all, "virtual_memory_bytes", "Address space in use", pages.map(|it| it.size * page_len));
+        gauge(
+            all,
+            "resident_memory_bytes",
+            "Memory in use",
+            pages.map(|it| it.resident * page_len),
+        );
+        gauge(
+            all,
+            "virtual_memory_bytes",
+            "Address space in use",
+            pages.map(|it| it.size * page_len),
+        );
         gauge(all, "open_fds", "Open file descriptors", open);
         gauge(all, "max_fds", "The limit of these", open_max);
         gauge(all, "start_time_seconds", "When it started, since 1970", self.start_s);

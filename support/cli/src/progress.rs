@@ -116,7 +116,10 @@ mod tests {
     #[test]
     fn a_progress_bar_is_shown_only_with_a_total_and_stops_at_100_percent() {
         let fifth = shown(Some(40 << 20));
-        assert!(fifth.starts_with("reading [#####--------------------]  20 %  8.00 MiB"), "{fifth}");
+        assert!(
+            fifth.starts_with("reading [#####--------------------]  20 %  8.00 MiB"),
+            "{fifth}"
+        );
         assert!(shown(Some(1)).contains("#] 100 %"));
         for total in [None, Some(0)] {
             assert!(shown(total).starts_with("reading 8.00 MiB, "));
