@@ -452,10 +452,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ClusterCommand,
     },
-    /// Manage users and their roles. Until there is an admin of all keys, every client has full
-    /// access.
+    /// Manage users and their roles
     ///
-    /// A user is identified by its token, or by a certificate with the same name.
+    /// A user is identified by its token, or by a certificate with the same name. Its roles apply
+    /// as soon as it has one. Until there is an admin of all keys, all other clients have full
+    /// access.
     #[command(
         after_help = "Examples:\n  kvcli user grant app write app/\n  kvcli user token app \
                       app.token",
