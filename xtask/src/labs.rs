@@ -11,21 +11,15 @@ use crate::{read, shell, target_dir, tidy, workspace};
 const TABLE: &str = "tests/lab-cases.tsv";
 const KINDS: [&str; 3] = ["unit", "simulation", "real"];
 
-/// Runs the named test cases of the Raft teaching labs on real nodes, or all of them. Their output
-/// directory is kept only after a failure.
-pub(crate) fn run(seed: u64, names: &[String]) -> Result<()> {
+/// Runs the test cases of the Raft teaching labs on real nodes. Their output directory is kept only
+/// after a failure.
+pub(crate) fn run(seed: u64) -> Result<()> {
     let built = workspace::build("release", &["kvnode", "chaos"])?;
     let out = target_dir().join(format!("labs-{seed}"));
-    let names = if names.is_empty() { real_ids().collect() } else { names.to_vec() };
     let mut chaos = Command::new(built.join("chaos"));
-    shell::run(chaos.args(["lab", &format!("--seed={seed}"), "--out"]).arg(&out).args(names))?;
-    let _ = std::fs::remove_dir_all(out); // there is none if no case was for real nodes
-    Ok(())
-}
-
-pub(crate) fn list() -> Result<()> {
-    print!("{}", read(TABLE)?);
-    check()
+    chaos.args(["lab", &format!("--seed={seed}"), "--out"]).arg(&out);
+    shell::run(chaos.args(real_ids()))?;
+    Ok(std::fs::remove_dir_all(out)?)
 }
 
 pub(crate) fn check() -> Result<()> {

@@ -1,250 +1,115 @@
 //! `cargo xtask soak`: runs the tests that take too long for CI. A failure does not stop the later
 //! parts.
 
-use std::path::PathBuf;
-use std::process::Command;
+mod needs; // what a part needs from the machine
+mod parts; // the table of the parts
+
+use std::num::NonZeroU64;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use test_support::effort;
 use test_support::host;
 
-use crate::architecture::{ARM64, NATIVE};
-use crate::{
-    bench, cargo, containers, dist, labs, mutants, release, root, shell, simulate, target_dir,
-};
+use crate::{bench, shell};
+use parts::{PARTS, Part, Run};
 
-/// The names of the jobs of `cargo xtask soak` that, unlike its load tests, accept no `=N` suffix
-/// for a duration or size.
-const JOBS: [&str; 13] = [
-    "upgrade",
-    "ansible",
-    "ansible-upgrade",
-    "life",
-    "openapi",
-    "simulate",
-    "explore",
-    "labs",
-    "guard",
-    "containers",
-    "kubernetes",
-    "image",
-    "mutants",
-];
-/// The names of the load tests, which put real nodes under load on a real disk. The example program
-/// `soak` runs all of them but `archive`, which is a test of `kvarchive`.
-const LOADS: [&str; 15] = [
-    "small",
-    "large",
-    "dumps",
-    "idle",
-    "outage",
-    "bursts",
-    "kills",
-    "archive",
-    "http",
-    "floods",
-    "one-node",
-    "three-nodes",
-    "mixed",
-    "arm64",
-    "deployed",
-];
-/// The wrapper script under which a command and its children can run arm64 programs, through QEMU.
-const WITH_ARM64: &str = "tests/examples/soak/with-arm64.sh";
+/// A part that the command line names, and how long it is to run.
+struct Choice {
+    part: &'static Part,
+    /// The number after `=`, or the part's default. `None` if the part has no length.
+    length: Option<u64>,
+}
 
-pub(crate) fn run(install: bool, seed: u64, parts: &[String]) -> Result<()> {
-    let parts = chosen(parts.iter().map(String::as_str).collect())?;
+impl Choice {
+    /// Parses an argument such as `labs` or `kills=3`.
+    fn parse(argument: &str) -> Result<Self> {
+        let name = argument.split_once('=').map_or(argument, |(name, _)| name);
+        let Some(part) = PARTS.iter().find(|part| part.name == name) else {
+            bail!("no part {name}\n{}", help());
+        };
+        let Some((_, length)) = argument.split_once('=') else {
+            return Ok(Self::by_default(part));
+        };
+        let unit = part.length.with_context(|| format!("{name} takes no =N"))?.unit;
+        let length: NonZeroU64 =
+            length.parse().with_context(|| format!("{argument}: not a number of {unit}"))?;
+        Ok(Self { part, length: Some(length.get()) })
+    }
+
+    fn by_default(part: &'static Part) -> Self {
+        Self { part, length: part.length.map(|length| length.default) }
+    }
+
+    /// Returns the argument that chooses the same again.
+    fn argument(&self) -> String {
+        let name = self.part.name;
+        self.length.map_or(name.to_owned(), |length| format!("{name}={length}"))
+    }
+}
+
+/// Returns the list of the parts, for `--help`.
+pub(crate) fn help() -> String {
+    let line = |part: &'static Part| {
+        let unit = part.length.map_or("", |length| length.unit);
+        let argument = format!("{} {unit}", Choice::by_default(part).argument());
+        format!("  {argument:<21} {}\n", part.about)
+    };
+    format!("Parts, with their default lengths:\n{}", PARTS.iter().map(line).collect::<String>())
+}
+
+pub(crate) fn run(install: bool, seed: u64, arguments: &[String]) -> Result<()> {
+    let choices = choose(arguments)?;
     if install {
         shell::install(host::missing_packages().into_iter().chain(bench::missing_package()))?;
-    }
-    if install && parts.contains(&"openapi") {
-        shell::install(["python3-venv"])?;
-        let mut script = Command::new(root().join("tests/judges/install.sh"));
-        shell::run(script.arg(target_dir().join("compat")).arg("schemathesis"))?;
-    }
-    for part in ["containers", "kubernetes", "image"] {
-        if install && parts.contains(&part) {
-            containers::install(part)?;
+        for need in choices.iter().flat_map(|choice| choice.part.needs) {
+            need.install()?;
         }
-    }
-    if install && parts.iter().any(|part| name_of(part) == "arm64") {
-        ARM64.install_tools()?;
-    }
-    if install && parts.iter().any(|part| matches!(name_of(part), "archive" | "life")) {
-        containers::install_rclone()?;
     }
     let mut summary = String::new();
     let mut failed = Vec::new();
-    for part in parts {
-        println!("== {part}");
+    for choice in choices {
+        let argument = choice.argument();
+        println!("== {argument}");
         let start = Instant::now();
-        let outcome = if let Some(reason) = obstacle(part) {
+        let Choice { part, length } = choice;
+        let outcome = if let Some(reason) = part.needs.iter().find_map(|need| need.obstacle()) {
             format!("not run: {reason}")
-        } else if let Err(error) = run_part(part, seed) {
-            failed.push(part);
+        } else if let Err(error) = (part.run)(&Run { name: part.name, length, seed }) {
+            failed.push(argument.clone());
             format!("FAILED: {error:#}")
         } else {
             "passed".to_owned()
         };
-        summary += &format!("{part:<14} {:>5} s  {outcome}\n", start.elapsed().as_secs());
+        summary += &format!("{argument:<15} {:>5} s  {outcome}\n", start.elapsed().as_secs());
     }
     print!("\n{summary}");
     ensure!(failed.is_empty(), "again with: cargo xtask soak --seed {seed} {}", failed.join(" "));
     Ok(())
 }
 
-/// Returns the named jobs and load tests of `cargo xtask soak`, or all if none is named. Fails if a
-/// name is unknown.
-fn chosen(names: Vec<&str>) -> Result<Vec<&str>> {
-    let is_load = |part: &str| LOADS.contains(&name_of(part));
-    if let Some(unknown) = names.iter().find(|part| !JOBS.contains(part) && !is_load(part)) {
-        bail!(
-            "no part {unknown}: there are {}; and, with an optional =N for seconds, rounds or GiB, {}",
-            JOBS.join(", "),
-            LOADS.join(", ")
-        );
+/// Returns the parts that the arguments name, or all of them if there are no arguments.
+fn choose(arguments: &[String]) -> Result<Vec<Choice>> {
+    if arguments.is_empty() {
+        return Ok(PARTS.iter().map(Choice::by_default).collect());
     }
-    Ok(if names.is_empty() { [&LOADS[..], &JOBS].concat() } else { names })
-}
-
-/// Returns the reason if this machine or this git clone cannot run the named job of `cargo xtask
-/// soak`.
-fn obstacle(part: &str) -> Option<String> {
-    match name_of(part) {
-        "upgrade" | "mixed" => release::obstacle(&root()),
-        "ansible" | "deployed" => ansible_obstacle(),
-        "ansible-upgrade" => ansible_obstacle().or_else(|| release::obstacle(&root())),
-        "life" if NATIVE == ARM64 => Some("needs an x86-64 machine".to_owned()),
-        "life" => obstacle("ansible-upgrade").or_else(|| obstacle("archive")),
-        "http" => host::unmet_need("nginx").map(|need| format!("needs {need}")),
-        "archive" => host::unmet_need("s3").map(|need| format!("needs {need}")),
-        "openapi" if !schemathesis().exists() => {
-            Some("needs Schemathesis, which --install gets".to_owned())
-        }
-        "containers" | "kubernetes" | "image" => containers::obstacle(part),
-        "arm64" => arm64_obstacle(),
-        "guard" => shell::missing_program("valgrind"),
-        "mutants" => shell::missing_program("git"),
-        _ => None,
-    }
-}
-
-fn ansible_obstacle() -> Option<String> {
-    let facilities = ["ansible", "systemd", "ssh", "iptables", "jq", "openssl", "faketime"];
-    facilities.into_iter().find_map(host::unmet_need).map(|need| format!("needs {need}"))
-}
-
-fn arm64_obstacle() -> Option<String> {
-    if NATIVE == ARM64 {
-        return Some("needs a machine with another architecture to compare with".to_owned());
-    }
-    if let Err(error) = ARM64.check_tools(true) {
-        return Some(format!("{error}, or with --install"));
-    }
-    let probe = shell::output(&root().join(WITH_ARM64).to_string_lossy(), &["true"]);
-    probe.is_none().then(|| "needs user namespaces, and binfmt_misc of Linux 6.7".to_owned())
-}
-
-fn run_part(part: &str, seed: u64) -> Result<()> {
-    match name_of(part) {
-        "simulate" => simulate::run("release", seed, simulate::SECONDS),
-        "explore" => crate::explore(None, &[]),
-        "openapi" => {
-            shell::run(cargo().args(["build", "--release", "--bins"]))?;
-            let mut script = Command::new(root().join("tests/judges/openapi.sh"));
-            script.arg(target_dir().join("release")).arg(schemathesis());
-            shell::run(script.arg(seed.to_string()))
-        }
-        "containers" => containers::run("docker.sh", &["all"]),
-        "kubernetes" => containers::run("kubernetes.sh", &[]),
-        "image" => containers::compile_image(),
-        "archive" => {
-            let seconds = part.split_once('=').map_or("1800", |(_, seconds)| seconds);
-            let mut test = cargo();
-            test.args("test --release --workspace --test=archive disaster::".split(' '));
-            test.args(["--", "--ignored", "--nocapture"]).env("KVRAFT_ARCHIVE_SECONDS", seconds);
-            shell::run(test.env("KVRAFT_SEED", seed.to_string()).env("TMPDIR", disk_dir()?))
-        }
-        "labs" => labs::run(seed, &[]),
-        "guard" => shell::run(&mut bench::build(&["--guard".into()])?),
-        "mutants" => mutants::run(seed, None, &[]),
-        "upgrade" | "mixed" | "ansible-upgrade" => {
-            let old_programs = release::build()?;
-            shell::run(build_soak(seed)?.args(part.split('=')).arg("--release").arg(old_programs))
-        }
-        "life" => {
-            let packages = target_dir().join("soak-life");
-            let quick = false;
-            release::pack(&packages)?;
-            dist::run(NATIVE, None, quick, Some(packages.clone()))?;
-            shell::run(build_soak(seed)?.args(["life", "--packages"]).arg(packages))
-        }
-        "arm64" => {
-            let programs = unpack_arm64()?;
-            let soak = build_soak(seed)?;
-            let mut script = Command::new(root().join(WITH_ARM64));
-            script.envs(soak.get_envs().filter_map(|(name, value)| Some((name, value?))));
-            script.arg(soak.get_program()).args(part.split('='));
-            shell::run(script.arg("--arm64").arg(programs))
-        }
-        _ => shell::run(build_soak(seed)?.args(part.split('='))),
-    }
-}
-
-/// Builds and checks the release packages for arm64, unpacks the tarball, and returns the directory
-/// of its programs.
-fn unpack_arm64() -> Result<PathBuf> {
-    let dir = target_dir().join("soak-arm64");
-    let quick = false;
-    dist::run(ARM64, None, quick, Some(dir.clone()))?;
-    let script = r#"sha256sum --check SHA256SUMS
-        tar --extract --strip-components=1 --file "$0"
-        for deb in *.deb; do test "$(dpkg-deb --field "$deb" Architecture)" = arm64; done
-        ls share/man/man1/kvnode-run.1 share/bash-completion/completions/kvcli.bash
-        ls share/doc/kvraft/LICENSES-GLIBC share/doc/kvraft/LICENSES-RUST*
-        if aarch64-linux-gnu-readelf --sections bin/* | grep debug_info; then exit 1; fi"#;
-    let mut sh = Command::new("sh");
-    shell::run(sh.args(["-ec", script, &dist::tarball_name(ARM64)]).current_dir(&dir))?;
-    Ok(dir.join("bin"))
-}
-
-/// Returns the path at which `tests/judges/install.sh` puts Schemathesis.
-fn schemathesis() -> PathBuf {
-    target_dir().join("compat/schemathesis/usr/bin/schemathesis")
-}
-
-/// Returns the name in an argument of `cargo xtask soak`, without any `=N`: `kills` for `kills=3`.
-fn name_of(part: &str) -> &str {
-    part.split_once('=').map_or(part, |(name, _)| name)
-}
-
-/// Builds the program `soak` and those that it starts, and returns its command.
-fn build_soak(seed: u64) -> Result<Command> {
-    shell::run(cargo().args("build --release --bins --example=soak".split(' ')))?;
-    let programs = target_dir().join("release");
-    let mut soak = Command::new(programs.join("examples/soak"));
-    soak.env("KVRAFT_BIN_DIR", programs).env("KVRAFT_SEED", seed.to_string());
-    soak.env(effort::FULL, "1").env("TMPDIR", disk_dir()?);
-    Ok(soak)
-}
-
-/// Creates and returns the directory for a load test's files: `TMPDIR`, or else `target/tmp`. It
-/// does not default to `/dev/shm`, because load tests need a real disk.
-fn disk_dir() -> Result<PathBuf> {
-    let temp = std::env::var_os("TMPDIR").map_or_else(|| target_dir().join("tmp"), Into::into);
-    std::fs::create_dir_all(&temp).with_context(|| format!("cannot create {}", temp.display()))?;
-    Ok(temp)
+    arguments.iter().map(|argument| Choice::parse(argument)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn chosen(arguments: &[&str]) -> Result<Vec<String>> {
+        let arguments: Vec<String> = arguments.iter().map(|&argument| argument.into()).collect();
+        Ok(choose(&arguments)?.iter().map(Choice::argument).collect())
+    }
+
     #[test]
     fn soak_refuses_unknown_job_names_and_accepts_a_duration_only_for_load_tests() {
-        assert_eq!(chosen(vec!["kills=3", "labs"]).unwrap(), ["kills=3", "labs"]);
-        assert!(chosen(vec![]).unwrap().contains(&"mutants"));
-        assert!(chosen(vec!["labs", "kill"]).is_err() && chosen(vec!["labs=3"]).is_err());
+        assert_eq!(chosen(&["kills=3", "labs", "idle"]).unwrap(), ["kills=3", "labs", "idle=60"]);
+        assert!(chosen(&[]).unwrap().contains(&"mutants".to_owned()));
+        for wrong in ["kill", "labs=3", "kills=0", "kills=x"] {
+            assert!(chosen(&["labs", wrong]).is_err(), "{wrong}");
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Tests `chaos lab`, with one round of a case of each kind on real nodes. `cargo xtask labs` runs
-//! all cases at full length.
+//! Tests `chaos lab`, with one round of a case of each kind on real nodes. `cargo xtask soak labs`
+//! runs all cases at full length.
 
 use std::fs;
 use std::path::Path;

@@ -86,7 +86,7 @@ pub(crate) struct Model {
 }
 
 /// The maximum length of the event sequences that a search tries: one for ordinary test runs, and
-/// one for `cargo xtask explore`.
+/// one for `cargo xtask soak explore`.
 #[derive(Clone, Copy)]
 struct Depths {
     in_tests: usize,

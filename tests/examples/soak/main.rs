@@ -19,45 +19,18 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use tests::Cluster;
 
+/// The arguments, which come from the table in `xtask/src/soak/parts.rs`.
 #[derive(Parser)]
 struct Args {
-    part: Part,
+    part: String,
     /// Seconds, rounds or GiB
     length: Option<NonZeroU64>,
-    /// The directory with kvnode and kvcli of the release to upgrade from
-    #[arg(long, required_if_eq_any(["upgrade", "mixed", "ansible-upgrade"].map(|it| ("part", it))))]
-    release: Option<PathBuf>,
-    /// The directory with the programs for arm64
-    #[arg(long, required_if_eq("part", "arm64"))]
-    arm64: Option<PathBuf>,
-    /// The directory with the Debian packages of the last release and of this version
-    #[arg(long, required_if_eq("part", "life"))]
-    packages: Option<PathBuf>,
-}
-
-#[derive(Clone, ValueEnum)]
-enum Part {
-    Small,
-    Large,
-    Dumps,
-    Idle,
-    Outage,
-    Bursts,
-    Kills,
-    Http,
-    Floods,
-    OneNode,
-    ThreeNodes,
-    Upgrade,
-    Mixed,
-    Ansible,
-    AnsibleUpgrade,
-    Deployed,
-    Life,
-    Arm64,
+    /// The directory with the other programs or packages that the part needs
+    #[arg(long)]
+    with: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -67,38 +40,32 @@ fn main() -> ExitCode {
         say(panic);
         std::process::abort();
     }));
-    let Args { part, length, release, arm64, packages } = match Args::try_parse() {
-        Ok(args) => args,
-        Err(error) => {
-            eprint!("{error}");
-            return ExitCode::from(64);
-        }
-    };
-    let seconds = |default| length.map_or(default, NonZeroU64::get);
-    let rounds = seconds;
-    let gib = seconds;
-    let passed = match part {
-        Part::Small => heavy::run(64, 256, seconds(300)),
-        Part::Large => heavy::run(16, 1 << 20, seconds(60)),
-        Part::Dumps => dumping::run(seconds(60)),
-        Part::Idle => idle::run(seconds(60)),
-        Part::Outage => outage::run(seconds(600)),
-        Part::Bursts => bursts::run(rounds(4)),
-        Part::Kills => kills::run(rounds(100)),
-        Part::Http => {
-            tests::proxied::check(prepared_cluster(), rounds(100));
+    let Args { part, length, with } = Args::parse();
+    let length = || length.expect("this part needs a length").get();
+    let other = || with.as_deref().expect("this part needs --with");
+    let passed = match part.as_str() {
+        "small" => heavy::run(64, 256, length()),
+        "large" => heavy::run(16, 1 << 20, length()),
+        "dumps" => dumping::run(length()),
+        "idle" => idle::run(length()),
+        "outage" => outage::run(length()),
+        "bursts" => bursts::run(length()),
+        "kills" => kills::run(length()),
+        "http" => {
+            tests::proxied::check(prepared_cluster(), length());
             true
         }
-        Part::Floods => floods::run(rounds(5)),
-        Part::OneNode => volume::run(1, gib(8)),
-        Part::ThreeNodes => volume::run(3, gib(2)),
-        Part::Upgrade => upgrade::run(&release.expect("clap requires it")),
-        Part::Mixed => upgrade::mixed::run(&release.expect("clap requires it"), seconds(600)),
-        Part::Ansible => ansible::life(),
-        Part::AnsibleUpgrade => ansible::upgrade(&release.expect("clap requires it")),
-        Part::Deployed => deployed::run(seconds(600), tests::host::seed()),
-        Part::Life => life::run(&packages.expect("clap requires it")),
-        Part::Arm64 => upgrade::arm64::run(&arm64.expect("clap requires it"), seconds(120)),
+        "floods" => floods::run(length()),
+        "one-node" => volume::run(1, length()),
+        "three-nodes" => volume::run(3, length()),
+        "upgrade" => upgrade::run(other()),
+        "mixed" => upgrade::mixed::run(other(), length()),
+        "ansible" => ansible::life(),
+        "ansible-upgrade" => ansible::upgrade(other()),
+        "deployed" => deployed::run(length(), tests::host::seed()),
+        "life" => life::run(other()),
+        "arm64" => upgrade::arm64::run(other(), length()),
+        unknown => panic!("no part {unknown}"),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
