@@ -136,9 +136,8 @@ fn jepsen_register_recordings_are_checked_with_and_without_keys() {
 #[test]
 fn the_violation_in_the_documentation_is_explained_as_shown() {
     let page = include_str!("../../docs/testing/histories.md");
-    let block =
-        |start| page.split(start).nth(1).and_then(|it| it.split("```").next()).expect(start);
-    assert_eq!(text(&check(block("```json\n")).stdout), block("```text\n"));
+    let block = |info| tests::page::blocks_marked(page, info)[0];
+    assert_eq!(text(&check(block("json")).stdout), block("text"));
 }
 
 #[test]

@@ -38,6 +38,7 @@ pub mod wait; // conditions
 pub use cli::CommandOutput;
 pub use cluster::Cluster;
 pub use launcher::{Node, ProcessState};
+pub use page;
 pub use status::Status;
 pub use test_support::host;
 pub use wait::{wait_for, wait_until};

@@ -210,7 +210,7 @@ impl Drop for Machine {
 /// Panics if that page has no drill.
 pub fn operate_md() -> Vec<&'static str> {
     let backup = include_str!("../../docs/operate/backup.md");
-    let (backup, _) = backup.split_once("\n## The drill\n").expect("the heading exists");
+    let backup = page::before(backup, "The drill");
     let pages = [
         include_str!("../../docs/operate/install.md"),
         include_str!("../../docs/operate/members.md"),
@@ -219,25 +219,7 @@ pub fn operate_md() -> Vec<&'static str> {
         include_str!("../../docs/operate/monitoring.md"),
         include_str!("../../docs/operate/access.md"),
     ];
-    pages.into_iter().flat_map(shell_blocks).collect()
-}
-
-/// Returns the contents of the `sh` code blocks in Markdown text.
-pub fn shell_blocks(text: &str) -> impl Iterator<Item = &str> {
-    text.split("```sh\n").skip(1).map(|rest| rest.split("```").next().expect("a text"))
-}
-
-/// Returns the `sh` code blocks between a heading of a Markdown page and the next heading.
-///
-/// # Panics
-///
-/// Panics if the page has no such heading, or no such block below it.
-pub fn blocks_under<'a>(page: &'a str, heading: &str) -> Vec<&'a str> {
-    let (_, rest) = page.split_once(&format!("# {heading}\n")).expect("the heading exists");
-    let section = rest.split("\n##").next().expect("a text");
-    let blocks = Vec::from_iter(shell_blocks(section));
-    assert!(!blocks.is_empty(), "no commands under {heading:?}");
-    blocks
+    pages.into_iter().flat_map(page::shell_blocks).collect()
 }
 
 /// Returns the root directory of the repository.

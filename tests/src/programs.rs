@@ -17,6 +17,15 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// Returns a command that runs a script in bash, where `kvnode` and `kvcli` are the programs under
+/// test, and `kvcli` is patient enough for a busy machine.
+pub fn bash(script: &str) -> Command {
+    let mut bash = command("bash");
+    bash.args(["-c", script]).env("KVCLI_TIMEOUT", crate::cli::LONG_TIMEOUT);
+    bash.env("PATH", format!("{}:/usr/bin:/bin", NODE_AND_CLIENT.display()));
+    bash
+}
+
 /// Returns the path of the `kvnode` under test.
 ///
 /// # Panics

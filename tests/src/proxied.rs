@@ -56,7 +56,7 @@ pub fn check(mut cluster: Cluster, kill_count: u64) {
 /// relays requests to the nodes and drops some replies.
 fn start_nginx(cluster: &Cluster, ip: &str) -> Child {
     let guide = include_str!("../../docs/guide/http.md");
-    let block = guide.split("```").find_map(|block| block.strip_prefix("nginx")).expect("a block");
+    let block = page::blocks_marked(guide, "nginx")[0];
     let mut lines = block.replace("127.0.0.1", ip).replace("https:", "http:");
     for number in 1..=3 {
         // With so many dropped replies, nginx would otherwise take all nodes for dead.

@@ -7,7 +7,8 @@ use test_support::host;
 
 use crate::CommandOutput;
 use crate::cli::LONG_TIMEOUT;
-use crate::machine::{Machine, blocks_under};
+use crate::machine::Machine;
+use crate::page::blocks_under;
 use crate::wait::{WAIT_MAX, wait_until};
 
 const PAGE: &str = include_str!("../../docs/operate/ansible.md");

@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use tests::cli::LONG_TIMEOUT;
 use tests::dumps::Dumps;
-use tests::machine::blocks_under;
+use tests::page::blocks_under;
 use tests::raw::Raw;
 use tests::{Cluster, CommandOutput, programs, unique};
 use wire::{Op, Reply, Request, SessionId, WriteId};
@@ -276,11 +275,9 @@ fn load_with_a_prefix_takes_only_matching_keys_from_a_backup_or_dump_and_keeps_t
 
 /// Runs a script in `dir`, with the programs under test.
 fn bash(dir: &Path, script: &str) -> CommandOutput {
-    let mut bash = programs::command("bash");
-    let kvnode = programs::kvnode();
-    let path = format!("{}:/usr/bin:/bin", kvnode.parent().expect("a directory").display());
-    bash.args(["-euxc", &format!("trap 'kill -9 $(jobs -p) || true; wait' EXIT\n{script}")]);
-    bash.current_dir(dir).env("PATH", path).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
+    let trap = "trap 'kill -9 $(jobs -p) || true; wait' EXIT";
+    let mut bash = programs::bash(&format!("set -eux\n{trap}\n{script}"));
+    bash.current_dir(dir);
     CommandOutput::run(bash, b"")
 }
 

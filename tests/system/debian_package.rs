@@ -2,7 +2,8 @@
 //! simulated machine with its own systemd.
 
 use tests::host;
-use tests::machine::{Machine, blocks_under, operate_md};
+use tests::machine::{Machine, operate_md};
+use tests::page::blocks_under;
 use tests::wait::{WAIT_MAX, wait_for, wait_until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];

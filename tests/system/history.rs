@@ -454,16 +454,11 @@ fn an_http_watch_sends_the_event_id_only_after_all_changes_of_a_large_delete() {
 fn the_examples_of_the_history_guide_print_the_documented_output() {
     let cluster = Cluster::start(1);
     // A script, and the block after it with its output.
-    let blocks: Vec<&str> =
-        include_str!("../../docs/guide/history.md").split("```").skip(1).step_by(2).collect();
-    let script: String = blocks.iter().filter_map(|block| block.strip_prefix("sh\n")).collect();
-    let expected: String = blocks.iter().filter_map(|block| block.strip_prefix('\n')).collect();
-    let mut bash = programs::command("bash");
-    bash.args(["-euc", &format!("exec 2>&1; PATH=${{0%/*}}:$PATH\n{script}")])
-        .arg(programs::kvcli());
-    bash.env("KVCLI_ENDPOINTS", cluster.endpoints())
-        .env("KVCLI_TIMEOUT", LONG_TIMEOUT)
-        .env("KVCLI_OUTPUT", "table");
+    let guide = include_str!("../../docs/guide/history.md");
+    let script = tests::page::shell_blocks(guide).concat();
+    let expected = tests::page::blocks_marked(guide, "").concat();
+    let mut bash = programs::bash(&format!("set -eu; exec 2>&1\n{script}"));
+    bash.env("KVCLI_ENDPOINTS", cluster.endpoints()).env("KVCLI_OUTPUT", "table");
     let printed =
         String::from_utf8(CommandOutput::run(bash, b"").expect_code(0).stdout).expect("text");
     // Positions and ages vary.

@@ -197,35 +197,23 @@ fn the_examples_of_the_http_guide_print_the_documented_output() {
         .replace("--max-time 1 ", "--max-time 10 ");
     // Commands, and what they print: the next block, if it follows at once and is not commands,
     // too.
-    let blocks: Vec<&str> = page.split("\n```").skip(1).collect();
-    let output = |place: usize| match blocks.get(place + 1..place + 3) {
-        Some([between, output]) if between.trim().is_empty() => {
-            output.strip_prefix('\n').unwrap_or_default()
-        }
-        _ => "",
+    let blocks = tests::page::blocks(&page);
+    let output = |place: usize| {
+        let next = blocks.get(place + 1);
+        next.filter(|next| next.is_adjacent && next.info.is_empty()).map_or("", |next| next.text)
     };
-    let commands = blocks
-        .iter()
-        .enumerate()
-        .filter_map(|(place, block)| Some((block.strip_prefix("sh\n")?, output(place))));
-    let examples: Vec<(&str, &str)> = commands.collect();
+    let examples: Vec<(&str, &str)> = (0..blocks.len())
+        .filter(|&place| blocks[place].info == "sh")
+        .map(|place| (blocks[place].text, output(place)))
+        .collect();
     assert!(examples.len() >= 5, "{examples:?}");
 
     let commands: Vec<&str> = examples.iter().map(|(commands, _)| *commands).collect();
     let script =
         format!("set -eu\ntrap 'kill $(jobs -p)' EXIT\n{}", commands.join("\nprintf '\\f'\n"))
             .replace("kvnode dev", "kvnode dev --listen-client $ADDRESS:7117");
-    let bin = programs::kvnode().parent().expect("a directory").to_owned();
-    let mut command = programs::command("bash");
-    command
-        .args(["-c", &script])
-        .current_dir(dir.path())
-        .env("TMPDIR", dir.path())
-        .env("ADDRESS", &address);
-    command.env(
-        "PATH",
-        std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"),
-    );
+    let mut command = programs::bash(&script);
+    command.current_dir(dir.path()).env("TMPDIR", dir.path()).env("ADDRESS", &address);
     let ran = CommandOutput::run(command, b"").expect_code(0);
     let printed = String::from_utf8_lossy(&ran.stdout);
     for ((commands, expected), printed) in examples.iter().zip(printed.split('\x0c')) {

@@ -2,7 +2,8 @@
 //! says about their effect.
 
 use tests::host;
-use tests::machine::{Machine, shell_blocks};
+use tests::machine::Machine;
+use tests::page::{section, shell_blocks};
 use tests::wait::{WAIT_MAX, wait_until};
 
 const PAGE: &str = include_str!("../../docs/operate/layouts.md");
@@ -13,8 +14,7 @@ const SHELL: &str = "cd /srv; export KVCLI_ENDPOINTS=10.0.0.1,10.0.0.2,10.0.0.3"
 /// Returns the `sh` code blocks of the section `heading` in layouts.md, including its subsections.
 /// Panics unless there are exactly `COUNT`, so that no block goes untested.
 fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
-    let section = PAGE.split("\n## ").find(|text| text.starts_with(heading)).expect("a section");
-    Vec::from_iter(shell_blocks(section)).try_into().expect("so many blocks")
+    shell_blocks(section(PAGE, heading)).try_into().expect("so many blocks")
 }
 
 #[track_caller]
@@ -112,7 +112,7 @@ fn the_documented_commands_move_one_application_to_its_own_cluster() {
     }
     let machine = Machine::with_services();
     let access = include_str!("../../docs/operate/access.md");
-    let users = shell_blocks(access).find(|block| block.contains("user token app"));
+    let users = shell_blocks(access).into_iter().find(|block| block.contains("user token app"));
     run(&machine, users.expect("the block that adds the user app"));
     run(&machine, "kvcli put app/color green; kvcli put --ttl 1h app/leased 1; kvcli put other 2");
     run(&machine, NEW_CLUSTER);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use nix::sys::signal::Signal;
-use tests::cli::{CommandOutput, LONG_TIMEOUT, kvcli_command};
+use tests::cli::{CommandOutput, kvcli_command};
 use tests::{Cluster, host, process, programs, unique, wait_for};
 
 /// Returns the paths of the entries of a directory.
@@ -158,12 +158,8 @@ fn a_node_that_loads_its_data_slowly_asks_systemd_to_extend_the_start_timeout() 
 
 #[test]
 fn the_commands_of_the_guide_for_three_nodes_work() {
-    let section = include_str!("../../docs/guide/demo.md")
-        .split("\n## ")
-        .find(|section| section.starts_with("Three nodes by hand"))
-        .expect("the section");
-    let block = section.split("```").nth(1).expect("its commands").trim_start_matches("sh").trim();
-    let ran = run_commands(block);
+    let guide = include_str!("../../docs/guide/demo.md");
+    let ran = run_commands(tests::page::blocks_under(guide, "Three nodes by hand")[0]);
     assert!(String::from_utf8_lossy(&ran.stdout).contains("hello, world"), "{ran}");
     assert!(ran.stderr.contains("kvnode dump"), "{ran}");
 }
@@ -176,14 +172,9 @@ fn run_commands(commands: &str) -> CommandOutput {
     let dir = unique::directory();
     let commands = commands.replace("127.0.0.1", &address.to_string());
     let script = format!("set -eux\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
-    let bin = programs::kvcli().parent().expect("a directory").to_owned();
-    let path = std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path");
-    let mut command = programs::command("bash");
-    command.args(["-c", &script]).current_dir(dir.path());
-    command
-        .env("PATH", path)
-        .env("KVCLI_TIMEOUT", LONG_TIMEOUT)
-        .env("KVCLI_ENDPOINTS", format!("{address}:{}", unique::CLIENT_PORT));
+    let mut command = programs::bash(&script);
+    command.current_dir(dir.path());
+    command.env("KVCLI_ENDPOINTS", format!("{address}:{}", unique::CLIENT_PORT));
     let ran = CommandOutput::run(command, b"").expect_code(0);
     assert!(!running_with(dir.path()), "{ran}");
     ran

@@ -1,6 +1,6 @@
 //! Runs the scripts of docs/guide/recipes.md and docs/guide/python.md.
 
-use tests::cli::{CommandOutput, LONG_TIMEOUT};
+use tests::cli::CommandOutput;
 use tests::{host, programs, unique};
 
 const SHELL: &str = include_str!("../../docs/guide/recipes.md");
@@ -20,29 +20,16 @@ fn run_both(heading: &str, then: &str) -> Vec<String> {
 }
 
 fn run_from(page: &str, heading: &str, then: &str) -> String {
-    let section =
-        page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section");
-    let script = section.split("```").nth(1).expect("its script").trim_start_matches("sh\n");
+    let script = tests::page::blocks_under(page, heading)[0];
     assert!(script.lines().count() <= 10, "a recipe is short");
     let cluster = crate::http::start(1);
     let dir = unique::directory();
-    let bin = programs::kvcli().parent().expect("a directory").to_owned();
-    let mut command = programs::command("bash");
-    command
-        .args([
-            "-c",
-            &format!(
-                "set -eu\ncp \"$RECIPES\"/*.py .\nexec > output\n\
-                 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n{then}"
-            ),
-        ])
-        .current_dir(dir.path());
-    command.env(
-        "PATH",
-        std::env::join_paths([bin, "/usr/bin".into(), "/bin".into()]).expect("a path"),
-    );
-    command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
-    command.env("RECIPES", tests::proxied::RECIPES).env("no_proxy", "*");
+    let mut command = programs::bash(&format!(
+        "set -eu\ncp \"$RECIPES\"/*.py .\nexec > output\n\
+         trap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n{then}"
+    ));
+    command.current_dir(dir.path()).env("KVCLI_ENDPOINTS", cluster.endpoints());
+    command.env("RECIPES", tests::proxied::RECIPES);
     command.env("KVRAFT_URLS", format!("http://{}", cluster.http_addr(0)));
     CommandOutput::run(command, b"").expect_code(0);
     std::fs::read_to_string(dir.path().join("output")).expect("text")
@@ -139,7 +126,7 @@ for path in "/node", "/proxy":
     if !host::lacks("python", "the_python_client_takes_only_the_503_of_a_node_for_not_done") {
         let mut python = programs::command("/usr/bin/python3");
         python.args(["-B", "-c", SCRIPT]);
-        python.env("PYTHONPATH", tests::proxied::RECIPES).env("no_proxy", "*");
+        python.env("PYTHONPATH", tests::proxied::RECIPES);
         assert_eq!(CommandOutput::run(python, b"").expect_code(0).stdout, b"Refused\nUnknown\n");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tests::machine::blocks_under;
+use tests::page::blocks_under;
 use tests::{CommandOutput, host, programs};
 
 use crate::tls::Secure;

@@ -1,6 +1,6 @@
 //! `lock` and `watch --exec` control all processes of their commands.
 
-use tests::cli::{CommandOutput, LONG_TIMEOUT};
+use tests::cli::CommandOutput;
 use tests::{Cluster, host, programs};
 
 /// The shell code that runs before each test's script, and creates its helpers. `service.sh` needs
@@ -16,11 +16,8 @@ echo 'set -m; sh $1 & wait' > start.sh
 
 fn run(script: &str) {
     let cluster = Cluster::start(1);
-    let mut command = programs::command("bash");
-    command.args(["-c", &format!("{PRELUDE}{script}")]).current_dir(cluster.path());
-    command
-        .env("PATH", format!("{}:/usr/bin:/bin", programs::kvcli().with_file_name("").display()));
-    command.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("KVCLI_ENDPOINTS", cluster.endpoints());
+    let mut command = programs::bash(&format!("{PRELUDE}{script}"));
+    command.current_dir(cluster.path()).env("KVCLI_ENDPOINTS", cluster.endpoints());
     CommandOutput::run(command, b"").expect_code(0);
 }
 

@@ -55,10 +55,8 @@ fn tables<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Vec<Vec<&'a str>>> {
 
 /// Returns the bytes of the hexadecimal example with this name in protocol.md.
 fn example(name: &str) -> Vec<u8> {
-    let (_, behind) = DOCUMENT
-        .split_once(&format!("```hex {name}\n"))
-        .unwrap_or_else(|| panic!("no block {name:?}"));
-    hex(behind.split_once("```").expect("a block ends").0)
+    let blocks = page::blocks_marked(DOCUMENT, &format!("hex {name}"));
+    hex(blocks.first().unwrap_or_else(|| panic!("no block {name:?}")))
 }
 
 /// Asserts that the table for `T` in protocol.md lists the fields or variants that `T` really has.

@@ -12,11 +12,7 @@ fn the_examples_of_the_documentation_work() {
         return;
     }
     let page = include_str!("../../../docs/testing/chaos.md");
-    let blocks: Vec<&str> = page
-        .split("```sh\n")
-        .skip(1)
-        .map(|rest| rest.split("```").next().expect("a text"))
-        .collect();
+    let blocks = tests::page::shell_blocks(page);
     assert!(blocks.len() >= 4, "{} blocks", blocks.len());
     let dir = unique::directory();
     // `set -e` checks the exit code of a command only if no other command follows in the same line.

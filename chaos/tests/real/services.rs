@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 use tests::host;
-use tests::machine::{Machine, blocks_under};
+use tests::machine::Machine;
+use tests::page::blocks_under;
 use tests::site::Site;
 use tests::wait::{WAIT_MAX, wait_until};
 

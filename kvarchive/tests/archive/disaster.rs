@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clerk::{Clerk, Options};
 use recording::{Moment, Recording};
 use serde_json::Value;
-use tests::machine::blocks_under;
+use tests::page::blocks_under;
 use tests::wait::{WAIT_MAX, let_pass};
 use tests::{Cluster, CommandOutput, host};
 

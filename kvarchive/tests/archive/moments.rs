@@ -1,6 +1,6 @@
 //! Tests finding a past time or position in an archive, and extracting a backup of it.
 
-use tests::machine::blocks_under;
+use tests::page::blocks_under;
 use tests::wait::WAIT_MAX;
 use tests::{Cluster, host, wait_until};
 

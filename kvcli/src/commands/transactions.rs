@@ -313,11 +313,9 @@ mod tests {
 
     #[test]
     fn the_example_transaction_in_the_documentation_parses() {
-        let (_, behind) = include_str!("../../../docs/reference/commands.md")
-            .split_once("## Several keys at once")
-            .expect("the section");
-        let example =
-            behind.split("```").nth(1).expect("a block").trim_start_matches(|c| c != '\n');
+        let page = include_str!("../../../docs/reference/commands.md");
+        let section = tests::page::section(page, "Several keys at once");
+        let example = tests::page::blocks(section)[0].text;
         let parsed = parse(example.as_bytes(), &Namespace::default()).expect("it works");
         assert_eq!((parsed.checks.len(), parsed.writes.len()), (1, 3));
     }

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use tests::machine::blocks_under;
+use tests::page::blocks_under;
 use tests::site::Site;
 use tests::wait::{WAIT_MAX, wait_until};
 
