@@ -1,7 +1,7 @@
 //! Carries out a run: injects and heals the scheduled faults, records what the clients saw, and
 //! makes the final checks.
 
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
