@@ -1,5 +1,5 @@
 //! Tests that this version reads the data directory, dumps, backup, archive and resume token that
-//! earlier versions have written: see `tests/compat/README.md`.
+//! earlier versions have written: see `tests/formats/README.md`.
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -20,9 +20,9 @@ use crate::backups::restore_recorded;
 use crate::members::{join, wait_for_voters};
 
 const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
-const README: &str = "tests/compat/README.md";
+const README: &str = "tests/formats/README.md";
 
-/// The byte range of the size field in a log segment's header. The segments in `tests/compat` are
+/// The byte range of the size field in a log segment's header. The segments in `tests/formats` are
 /// stored without their trailing zeros, and are padded to this size again.
 const SEGMENT_SIZE_AT: std::ops::Range<usize> = 36..44;
 
@@ -169,7 +169,7 @@ fn record(dir: &Path) {
 }
 
 /// Returns a `kvarchive` command with the space-separated arguments `words`. It runs in `version`,
-/// the directory of one version's files in `tests/compat`.
+/// the directory of one version's files in `tests/formats`.
 fn kvarchive(version: &Path, words: &str) -> Command {
     let mut command = programs::command(programs::all().join("kvarchive"));
     command.args(words.split(' ')).current_dir(version);
@@ -218,7 +218,7 @@ fn without_leases(dump: &str) -> String {
 }
 
 /// Prepares a one-node cluster, without starting it, from a copy of the data directory that a
-/// release has saved under `version` in `tests/compat`.
+/// release has saved under `version` in `tests/formats`.
 fn recorded_node(version: &Path) -> Cluster {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];

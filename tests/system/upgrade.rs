@@ -36,7 +36,7 @@ fn a_level_that_no_member_supports_cannot_be_pinned() {
 #[test]
 fn a_peer_of_version_0_3_is_refused_with_the_advice_to_go_through_0_4() {
     const ADVICE: &str = "upgrade to 0.4.0 first";
-    let mut frames = include_str!("../compat/0.3.0/frames").lines();
+    let mut frames = include_str!("../formats/0.3.0/frames").lines();
     let hex = frames.find_map(|line| line.strip_prefix("Hello Peer: ")).expect("a greeting");
     let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal digits");
     let cluster = Cluster::start(1);

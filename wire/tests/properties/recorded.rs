@@ -1,5 +1,5 @@
 //! Tests that frames recorded by earlier versions can still be decoded. See
-//! `tests/compat/README.md`.
+//! `tests/formats/README.md`.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -75,7 +75,7 @@ fn name(frame: Frame<'_>) -> String {
 
 /// Writes one example frame for each [`name`] to `file`. The examples are deterministic.
 fn record(file: &Path) {
-    assert!(!file.exists(), "this version is already recorded: see tests/compat/README.md");
+    assert!(!file.exists(), "this version is already recorded: see tests/formats/README.md");
     let mut runner = TestRunner::deterministic();
     let frames = strategies::frame();
     let mut recorded = BTreeMap::new();
@@ -94,7 +94,7 @@ fn record(file: &Path) {
 
 #[test]
 fn recorded_frames_of_every_version_are_decoded() {
-    let versions = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat");
+    let versions = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/formats");
     if std::env::var_os("RECORD_FORMATS").is_some() {
         record(&versions.join(env!("CARGO_PKG_VERSION")).join("frames"));
     }

@@ -11,7 +11,7 @@ use crate::architecture::{ARM64, NATIVE};
 use crate::{containers, release, root, shell, target_dir};
 
 /// The wrapper script under which a command and its children can run arm64 programs, through QEMU.
-pub(super) const WITH_ARM64: &str = "tests/examples/soak/with-arm64.sh";
+pub(super) const WITH_ARM64: &str = "tests/soak/with-arm64.sh";
 
 /// Something without which a part cannot run.
 #[derive(Clone, Copy)]

@@ -8,12 +8,12 @@ use tests::page::blocks_under;
 use tests::site::Site;
 use tests::wait::{WAIT_MAX, wait_until};
 
-const INSTALL: &str = include_str!("../../../docs/operate/install.md");
-const UPGRADE: &str = include_str!("../../../docs/operate/upgrade.md");
-const BACKUP: &str = include_str!("../../../docs/operate/backup.md");
-const MEMBERS: &str = include_str!("../../../docs/operate/members.md");
-const ACCESS: &str = include_str!("../../../docs/operate/access.md");
-const DEPLOYED: &str = include_str!("../../../docs/testing/deployed.md");
+const INSTALL: &str = include_str!("../../docs/operate/install.md");
+const UPGRADE: &str = include_str!("../../docs/operate/upgrade.md");
+const BACKUP: &str = include_str!("../../docs/operate/backup.md");
+const MEMBERS: &str = include_str!("../../docs/operate/members.md");
+const ACCESS: &str = include_str!("../../docs/operate/access.md");
+const DEPLOYED: &str = include_str!("../../docs/testing/deployed.md");
 
 const OLD: &str = "0.4.0";
 /// The highest level of the version `OLD`.
