@@ -1,0 +1,15 @@
+//! Tests of the command lines, and the commands that the guides show.
+
+mod bad_input; // invalid input is reported, and nothing is lost
+mod bench; // `kvcli bench`, also during a failover
+mod command_line; // wrong command lines
+mod doctor; // `kvcli doctor`
+mod exit_codes; // every exit code
+mod load_resumed; // a load is resumed while its earlier writes may still arrive
+mod pages; // manual pages and completions
+pub(crate) mod readme; // the commands of the README
+mod recipes; // the scripts of docs/guide/recipes.md
+mod supervisor; // the processes of `lock` and `watch --exec`
+mod undo; // what `kvcli revert` brings back
+mod watch_command; // `kvcli watch`
+mod watch_into; // `kvcli watch --into`
