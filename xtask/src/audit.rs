@@ -5,22 +5,16 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::{root, shell, target_dir};
+use crate::{root, shell};
 
 pub(crate) fn run(install: bool) -> Result<()> {
-    let dir = target_dir().join("audit");
-    let programs = ["cargo-deny".to_owned(), format!("{}/bin/cargo-deny", dir.display())];
-    let find = || programs.iter().find(|program| shell::output(program, &["--version"]).is_some());
-    if install && find().is_none() {
-        // Prebuilt, because compiling it takes minutes.
-        let args = "create --quiet --yes --channel conda-forge cargo-deny=0.19 --prefix".split(' ');
-        if let Err(error) = shell::run(Command::new("micromamba").args(args).arg(&dir)) {
-            println!("{error:#}");
-        }
-    }
-    let summary = match find() {
+    // Prebuilt, because compiling it takes minutes.
+    let installed = || {
+        shell::install_tool("cargo-deny", "0.19").inspect_err(|error| println!("{error:#}")).ok()
+    };
+    let summary = match shell::find_tool("cargo-deny").or_else(|| install.then(installed)?) {
         Some(program) => check(|args| {
-            shell::run(Command::new(program).args(args.split(' ')).current_dir(root()))
+            shell::run(Command::new(&program).args(args.split(' ')).current_dir(root()))
         })?,
         None => {
             "licences and advisories: not run: cargo-deny is missing \

@@ -1,15 +1,18 @@
 //! `cargo xtask lint`: runs the static checks, the cheapest first, and stops at the first error.
 
+mod scripts; // Python, shell and JavaScript
+
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::{bench, cargo, labs, mutants, read, shell, tidy};
 
-pub(crate) fn run() -> Result<()> {
+pub(crate) fn run(install: bool) -> Result<()> {
     shell::run(cargo().args(["fmt", "--all", "--check"]))?;
     tidy::run()?;
     labs::check()?;
     mutants::check()?;
     rust_version()?;
+    scripts::run(install)?;
     // Without `--no-verify` this would also build the packages, from scratch.
     let published =
         ["raft", "wire", "health", "tls", "clerk"].map(|name| format!("-pkvraft-{name}"));

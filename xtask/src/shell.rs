@@ -1,6 +1,7 @@
 //! Runs commands and prints each before it runs, so that every step can be repeated manually.
 
 use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
@@ -69,6 +70,24 @@ pub(crate) fn install<'a>(packages: impl IntoIterator<Item = &'a str>) -> Result
     let script = format!("apt-get update && apt-get install -y --no-install-recommends {packages}");
     run(Command::new("sh").args(["-c", &script]).env("DEBIAN_FRONTEND", "noninteractive"))
         .context("--install needs root and apt-get")
+}
+
+/// Returns a tool that is in the `PATH`, or that [`install_tool`] has installed.
+pub(crate) fn find_tool(name: &str) -> Option<PathBuf> {
+    let places = [PathBuf::from(name), tool_dir(name).join("bin").join(name)];
+    places.into_iter().find(|program| missing_program(&program.to_string_lossy()).is_none())
+}
+
+/// Installs a tool from conda-forge under `target`, and returns its path. Fails without micromamba.
+pub(crate) fn install_tool(name: &str, version: &str) -> Result<PathBuf> {
+    let mut create = Command::new("micromamba");
+    create.args("create --quiet --yes --channel conda-forge --prefix".split(' '));
+    run(create.arg(tool_dir(name)).arg(format!("{name}={version}")))?;
+    Ok(tool_dir(name).join("bin").join(name))
+}
+
+fn tool_dir(name: &str) -> PathBuf {
+    crate::target_dir().join("tools").join(name)
 }
 
 /// Runs a command silently, and returns its standard output, or `None` if it fails.
