@@ -314,8 +314,8 @@ mod tests {
     #[test]
     fn the_example_transaction_in_the_documentation_parses() {
         let page = include_str!("../../../docs/reference/commands.md");
-        let section = tests::page::section(page, "Several keys at once");
-        let example = tests::page::blocks(section)[0].text;
+        let section = ::tests::page::section(page, "Several keys at once");
+        let example = ::tests::page::blocks(section)[0].text;
         let parsed = parse(example.as_bytes(), &Namespace::default()).expect("it works");
         assert_eq!((parsed.checks.len(), parsed.writes.len()), (1, 3));
     }
