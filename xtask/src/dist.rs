@@ -99,6 +99,7 @@ fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()
         {
             copy(&root().join(&file), &format!("share/kvraft/ansible/{name}"), 0o644)?;
         } else if file.starts_with("docs/")
+            || file == "tests/bench/FIGURES.md"
             || file.starts_with("LICENSE-")
             || (file.ends_with(".md") && !file.contains('/'))
         {

@@ -49,7 +49,7 @@ pub(crate) struct Options {
     /// Only count instructions per request, and compare them with tests/bench/instructions.txt
     #[arg(long)]
     pub(crate) guard: bool,
-    /// Write docs/performance.md, its charts and the table in README.md; with --guard, its file
+    /// Write tests/bench/FIGURES.md, the charts and the table in README.md; with --guard, its file
     #[arg(long)]
     pub(crate) write: bool,
 }

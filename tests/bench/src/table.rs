@@ -10,7 +10,7 @@ use crate::point::Operation;
 /// runs of the same store often differ by this much.
 const LOSS_FACTOR_MIN: f64 = 1.1;
 
-/// A table of docs/performance.md.
+/// A table of docs/performance.md or tests/bench/FIGURES.md.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub(crate) enum Section {
     SteadyState,
