@@ -37,7 +37,8 @@ Examples:
   kvetcd import https://etcd1:2379 --source-ca etcd-ca.crt --source-cert root.crt \\
       --source-key root.key --endpoints db1,db2,db3 --cluster-tls client-admin.pem
 
-Exit codes: 0 the cluster has all of etcd's keys and leases, 1 refused or failed, 64 wrong usage";
+Exit codes: 0 the cluster has all of etcd's keys and leases, 1 refused or failed, 64 wrong usage,
+70 internal error";
 
 /// The interval between progress messages during a long step of the import.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

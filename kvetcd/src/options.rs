@@ -22,8 +22,8 @@ const EXAMPLES: &str = "Examples:
 
 docs/guide/etcd.md translates etcd's options.
 
-Exit codes: 0 stopped by a signal, 64 wrong usage, 75 address in use or cluster replaced,
-78 unusable setting";
+Exit codes: 0 stopped by a signal, 64 wrong usage, 70 internal error,
+75 address in use or cluster replaced, 78 unusable setting";
 
 /// Serves etcd's v3 API from a kvraft cluster, over gRPC and as JSON
 #[derive(Parser, Debug)]
