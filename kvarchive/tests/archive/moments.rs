@@ -98,7 +98,7 @@ fn a_slow_extract_shows_its_progress_only_on_a_terminal() {
     // The backup does not fit into the pipe, so its writing lasts as long as the reader pauses.
     let slow = "kvarchive extract $target - | { head -c 1; sleep 0.5; cat; } > /dev/null";
     let on_terminal = archive.shell(&format!("SHELL=/bin/sh script -qec '{slow}' /dev/null"));
-    on_terminal.expect_code(0).expect_stdout(&["writing the backup", "\r\x1b[Kstandard output: "]);
+    on_terminal.expect_code(0).expect_stdout(&["writing the backup", "\r\x1b[2Kstandard output: "]);
     let elsewhere = archive.shell(slow).expect_code(0);
     assert!(elsewhere.stderr.starts_with("standard output: "), "{elsewhere}");
 }
