@@ -58,7 +58,14 @@ fn md5sums() -> String {
     }
     sums.iter()
         .take(effort::share(sums.len()).max(20_000))
-        .map(|(path, sum)| format!("{path}\t{sum}\n"))
+        .map(|(path, sum)| {
+            // systemd has a file with a backslash in its name, which `dump` writes as JSON.
+            if path.contains('\\') {
+                format!("{}\n", serde_json::json!({ "key": path, "value": sum }))
+            } else {
+                format!("{path}\t{sum}\n")
+            }
+        })
         .collect()
 }
 
