@@ -159,7 +159,8 @@ fn a_node_that_loads_its_data_slowly_asks_systemd_to_extend_the_start_timeout() 
 #[test]
 fn the_commands_of_the_guide_for_three_nodes_work() {
     let guide = include_str!("../../../docs/guide/demo.md");
-    let ran = run_commands(tests::page::blocks_under(guide, "Three nodes by hand")[0]);
+    let section = tests::page::section(guide, "Three nodes by hand");
+    let ran = run_commands(tests::page::blocks(section)[0].text);
     assert!(String::from_utf8_lossy(&ran.stdout).contains("hello, world"), "{ran}");
     assert!(ran.stderr.contains("kvnode dump"), "{ran}");
 }

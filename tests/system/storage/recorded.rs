@@ -19,7 +19,7 @@ use wire::{
 use crate::deployment::members::{join, wait_for_voters};
 use crate::storage::backups::restore_recorded;
 
-const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compat");
+const VERSIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/formats");
 const README: &str = "tests/formats/README.md";
 
 /// The byte range of the size field in a log segment's header. The segments in `tests/formats` are
