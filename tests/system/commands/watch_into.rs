@@ -70,9 +70,6 @@ fn watch_into_converges_to_the_keys_after_repeated_sigkill() {
         }
         is_over.store(true, Ordering::Relaxed);
     });
-    tests::cli::CommandOutput::run(watch(&["--limit", "0"]), b"").expect_code(0);
-    tests::cli::CommandOutput::run(watch(&["--limit", "0", "--exec", "exit 3"]), b"")
-        .expect_code(1);
     let mut keys: BTreeMap<String, Vec<u8>> = cluster
         .clerk()
         .scan(Range::prefix("p/"))
@@ -82,9 +79,11 @@ fn watch_into_converges_to_the_keys_after_repeated_sigkill() {
                 .expect("it serves")
         })
         .collect();
-    if keys.keys().any(|key| key.starts_with("1/")) {
-        keys.remove("1"); // it is a folder
-    }
+    // If `1` is a folder, the key of that name has no file, and the command says so.
+    let is_skipped = keys.keys().any(|key| key.starts_with("1/")) && keys.remove("1").is_some();
+    tests::cli::CommandOutput::run(watch(&["--limit", "0"]), b"").expect_code(is_skipped.into());
+    tests::cli::CommandOutput::run(watch(&["--limit", "0", "--exec", "exit 3"]), b"")
+        .expect_code(1);
     assert_eq!(files(&dir), keys);
     assert_eq!(
         fs::read_dir(parent.path()).expect("a directory").count(),
