@@ -723,19 +723,33 @@ fn op() -> impl Strategy<Value = Op<'static>> {
             HistoryOp::SetAge { age_ms: number },
         ])
     });
-    let import = (slice(), slice(), option::of(lease_id()), index(), index(), any::<(u64, bool)>())
-        .prop_flat_map(|(key, value, lease, first, last, (writes, has_other_keys))| {
-            let position = Index(writes);
-            select(vec![
-                wire::ImportOp::Key { key, value, lease, created: first, modified: last, writes },
-                wire::ImportOp::Finish(wire::ImportedRevisions {
-                    first,
-                    last,
-                    position,
-                    has_other_keys,
-                }),
-            ])
-        });
+    let import = (
+        slice(),
+        slice(),
+        option::of(lease_id()),
+        [index(), index(), index()],
+        any::<(u64, bool)>(),
+    )
+        .prop_flat_map(
+            |(key, value, lease, [first, last, position], (writes, has_other_keys))| {
+                select(vec![
+                    wire::ImportOp::Key {
+                        key,
+                        value,
+                        lease,
+                        created: first,
+                        modified: last,
+                        writes,
+                    },
+                    wire::ImportOp::Finish(wire::ImportedRevisions {
+                        first,
+                        last,
+                        position,
+                        has_other_keys,
+                    }),
+                ])
+            },
+        );
     prop_oneof![
         3 => key,
         2 => transaction(),
