@@ -217,6 +217,16 @@ fn queued_len(address: &str) -> usize {
     queues.values().map(|len| *len as usize).sum()
 }
 
+/// Returns the number of connections that the node at `address` keeps open.
+fn open_connections(address: &str) -> usize {
+    let address: SocketAddr = address.parse().expect("an address");
+    let sockets = procfs::net::tcp().expect("Linux").into_iter();
+    let open = sockets.filter(|socket| {
+        socket.local_address == address && socket.state == procfs::net::TcpState::Established
+    });
+    open.count()
+}
+
 /// The node sees a limit of cgroup v2 in a mount namespace, and the test counts for the kernel.
 #[test]
 fn under_a_cgroup_the_replies_that_wait_in_the_kernel_stay_within_their_quota() {
@@ -239,8 +249,9 @@ fn under_a_cgroup_the_replies_that_wait_in_the_kernel_stay_within_their_quota() 
     wait_until("the first clients are dropped, and the next ones, too", WAIT_MAX, || {
         let len = queued_len(address);
         assert!(len <= 8 * MIB, "the kernel holds {len} bytes");
-        cluster.log(0).matches("it does not read its replies").count() > 4
+        open_connections(address) < unread.len() - 4
     });
+    assert!(cluster.log(0).contains("it does not read its replies"), "{}", cluster.log(0));
     drop(unread);
     // These are more than the quota, so it must be freed on the way.
     for _ in 0..8 {
