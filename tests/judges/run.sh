@@ -144,7 +144,8 @@ judge_guide() {
         eval "$(block 'Move the data')"
         cmp <("${old[@]}" get '' --prefix) <(etcdctl get '' --prefix)
         says '[leased]' etcdctl lease timetolive --keys "$id"
-        etcdctl get leased -w json | jq -e '.kvs[0].create_revision > 1000000'
+        cmp <("${old[@]}" get '' --prefix -w json | jq .kvs) <(etcdctl get '' --prefix -w json | jq .kvs)
+        etcdctl get leased -w json | jq -e '.header.revision > 1000000'
         kill $(jobs -pr)
         wait $(jobs -pr) || true
     }
