@@ -1,7 +1,7 @@
 //! `dump`: prints all keys as lines that `load` reads. Only a complete dump is valid input.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Seek as _, SeekFrom, Write};
 use std::os::fd::AsFd as _;
 
 use clerk::internal::requests;
@@ -51,6 +51,20 @@ fn write_line(out: &mut Vec<u8>, record: &KeyRecord, settings: &Settings) -> io:
     }
 }
 
+/// The destination of a dump.
+trait Output: Write {
+    /// Removes the last `len` bytes that were written. Only a regular file can do that.
+    fn take_back(&mut self, len: usize) -> io::Result<()>;
+}
+
+impl Output for File {
+    fn take_back(&mut self, len: usize) -> io::Result<()> {
+        let end = self.stream_position()?.saturating_sub(len as u64);
+        self.set_len(end)?;
+        self.seek(SeekFrom::Start(end)).map(drop)
+    }
+}
+
 /// Writes the lines of a dump so that the output ends within a line until the dump is finished.
 /// `load` therefore refuses it even if the process is killed, and cannot add a last line.
 struct DumpWriter<W> {
@@ -59,13 +73,13 @@ struct DumpWriter<W> {
     unwritten: Vec<u8>,
 }
 
-impl<W: Write> DumpWriter<W> {
+impl<W: Output> DumpWriter<W> {
     fn new(out: W) -> DumpWriter<W> {
         DumpWriter { out, unwritten: Vec::new() }
     }
 
     /// Writes `unwritten`, except for the end of its last line. A pipe takes each write of up to
-    /// `PIPE_BUF` bytes whole or not at all, so no other cut is possible.
+    /// `PIPE_BUF` bytes whole or not at all, and a file that takes only a part is cut back.
     fn write_all_but_the_end(&mut self) -> io::Result<()> {
         let mut written_len = 0;
         let result = loop {
@@ -75,10 +89,18 @@ impl<W: Write> DumpWriter<W> {
             let Some(len) = (1..rest.len().min(PIPE_BUF + 1)).rfind(is_within_line) else {
                 break Ok(());
             };
-            if let Err(error) = self.out.write_all(&rest[..len]) {
-                break Err(error);
+            match self.out.write(&rest[..len]) {
+                Ok(0) => break Err(io::ErrorKind::WriteZero.into()),
+                Ok(part) => {
+                    let kept = (1..=part).rfind(is_within_line).unwrap_or(0);
+                    if kept < part && self.out.take_back(part - kept).is_ok() {
+                        break Err(io::Error::other("the disk is full, or the file is too large"));
+                    }
+                    written_len += part;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => break Err(error),
             }
-            written_len += len;
         };
         self.unwritten.drain(..written_len);
         result
@@ -110,6 +132,48 @@ mod tests {
 
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
+        }
+    }
+
+    impl Output for Killable {
+        fn take_back(&mut self, _: usize) -> io::Result<()> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    /// A file on a disk that has room for `len_max` bytes.
+    struct Small {
+        file: File,
+        len_max: u64,
+    }
+
+    impl Write for Small {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            let room = usize::try_from(self.len_max - self.file.stream_position()?).unwrap();
+            self.file.write(&bytes[..bytes.len().min(room)])
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    impl Output for Small {
+        fn take_back(&mut self, len: usize) -> io::Result<()> {
+            self.file.take_back(len)
+        }
+    }
+
+    #[test]
+    fn a_dump_that_fills_its_disk_ends_within_a_line() {
+        let line = b"key\tvalue\n";
+        for len_max in 1..30 {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut writer = DumpWriter::new(Small { file: file.reopen().unwrap(), len_max });
+            writer.unwritten = line.repeat(5);
+            writer.write_all_but_the_end().unwrap_err();
+            let rest = std::fs::read(&file).unwrap().len() % line.len();
+            assert!((1..line.len() - 1).contains(&rest), "with room for {len_max} bytes");
         }
     }
 
