@@ -5,6 +5,7 @@
 pub(crate) mod admission; // from a new connection to a known peer or client
 mod buffers; // the memory of clients' buffers
 mod clients; // reading requests, closing slow clients
+mod compact_json; // JSON that is escaped while it is sent
 mod connection; // the state of one connection
 mod environment; // the steps of a turn
 mod gathering; // waiting for more writes before a sync

@@ -593,16 +593,16 @@ impl Outbox for Network {
         {
             client.lease_used = Some(self.now);
         }
-        let output = connection.stream.output.buffer();
+        let output = &mut connection.stream.output;
         match &mut client.http {
-            None => wire::encode_reply(request_id, reply, output),
+            None => wire::encode_reply(request_id, reply, output.buffer()),
             Some(_) if client.in_flight == 0 => return, // the request has timed out
             Some(exchange) => {
                 if exchange.retries(reply, self.extra_timeout, self.now) {
                     return self.retries.push(key);
                 }
                 exchange.reply(reply, output);
-                client.limit_collected_list(output);
+                client.limit_collected_list(output.buffer());
             }
         }
         client.in_flight = client.in_flight.saturating_sub(1);

@@ -1,13 +1,19 @@
 //! A socket with its input and output buffers.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
+use std::ops::Range;
 use std::time::Instant;
 
 use mio::net::TcpStream;
 use tls::Socket;
 use wire::{FrameBuffer, Purpose};
 
+use super::compact_json;
 use super::limits::{ENTRIES_KEPT_LEN, OUTPUT_KEPT_LEN};
+
+/// How many bytes of compact JSON are expanded for one write.
+const EXPANDED_AT_ONCE_LEN: usize = 16 << 10;
 
 /// A non-blocking socket with its input and output buffers. The poll is edge-triggered: `readable`
 /// and `read_closed` keep what its last event said.
@@ -138,6 +144,10 @@ impl Stream {
 pub(crate) struct Output {
     bytes: Vec<u8>,
     sent: usize,
+    /// The unsent parts of `bytes` that are compact JSON, in order.
+    compact: VecDeque<Range<usize>>,
+    /// How much has been sent of the escape that the byte at `sent` stands for.
+    escape_sent_len: usize,
     /// When the unsent output last made progress, or began to wait.
     waiting_since: Option<Instant>,
     /// Whether the socket was full, and the poll has not reported it as writable since.
@@ -150,6 +160,14 @@ impl Output {
     /// Returns the buffer to which outgoing frames are appended.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
+    }
+
+    /// Notes that the bytes of the buffer from `start` on are compact JSON.
+    pub(crate) fn mark_compact_json(&mut self, start: usize) {
+        let json = &self.bytes[start..];
+        if json.len() < compact_json::expanded_len(json) {
+            self.compact.push_back(start..self.bytes.len());
+        }
     }
 
     /// Returns the number of unsent bytes.
@@ -185,17 +203,16 @@ impl Output {
 
     /// Writes until the buffer is empty or the sink is full. Returns the number of bytes written.
     pub(crate) fn send(&mut self, sink: &mut impl Write, now: Instant) -> io::Result<usize> {
-        let before = self.sent;
+        let mut count = 0;
         while !self.blocked && self.sent < self.bytes.len() {
-            match sink.write(&self.bytes[self.sent..]) {
+            match self.write_once(sink) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => self.sent += count,
+                Ok(written) => count += written,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.blocked = true,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        let count = self.sent - before;
         if self.is_empty() {
             self.waiting_since = None;
             self.bytes.clear();
@@ -209,8 +226,32 @@ impl Output {
             // cheap.
             if self.sent > self.bytes.len() / 2 {
                 self.bytes.drain(..self.sent);
+                for part in &mut self.compact {
+                    *part = part.start.saturating_sub(self.sent)..part.end - self.sent;
+                }
                 self.sent = 0;
             }
+        }
+        Ok(count)
+    }
+
+    /// Makes one write of the unsent bytes, and returns its length.
+    fn write_once(&mut self, sink: &mut impl Write) -> io::Result<usize> {
+        let next = self.compact.front();
+        let Some(end) = next.filter(|part| part.start <= self.sent).map(|part| part.end) else {
+            let end = next.map_or(self.bytes.len(), |part| part.start);
+            return sink.write(&self.bytes[self.sent..end]).inspect(|count| self.sent += count);
+        };
+        let piece = &self.bytes[self.sent..end.min(self.sent + EXPANDED_AT_ONCE_LEN)];
+        let count = sink.write(&compact_json::expand(piece)[self.escape_sent_len..])?;
+        self.escape_sent_len += count;
+        for len in piece.chunks(1).map(compact_json::expanded_len) {
+            let Some(rest) = self.escape_sent_len.checked_sub(len) else { break };
+            self.escape_sent_len = rest;
+            self.sent += 1;
+        }
+        if self.sent == end {
+            self.compact.pop_front();
         }
         Ok(count)
     }
@@ -265,6 +306,26 @@ mod tests {
         output.send(&mut sink, now).unwrap();
         assert!(output.is_empty());
         assert_eq!(sink.taken, expected);
+    }
+
+    #[test]
+    fn only_compact_json_is_expanded_wherever_the_writes_end() {
+        for capacity in 1..30 {
+            let mut output = Output::default();
+            let mut sink = Sink { taken: Vec::new(), capacity: 0 };
+            for _ in 0..3 {
+                output.buffer().extend_from_slice(b"raw\x01");
+                let start = output.buffer().len();
+                output.buffer().extend_from_slice(b"\x01\x1fa\n\x02");
+                output.mark_compact_json(start);
+            }
+            while !output.is_empty() {
+                sink.capacity = capacity;
+                output.unblock();
+                output.send(&mut sink, Instant::now()).unwrap();
+            }
+            assert_eq!(sink.taken, b"raw\x01\\u0001\\u001fa\n\\u0002".repeat(3));
+        }
     }
 
     #[test]

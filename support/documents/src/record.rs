@@ -41,12 +41,13 @@ impl<'a> Pair<'a> {
         Pair { key, key_b64, value, value_b64, length }
     }
 
-    /// Returns the most bytes that the key and the value take in JSON, where an escape can have
-    /// six.
+    /// Returns the most bytes that the key and the value take in JSON, if each `\u` escape counts
+    /// as one.
     pub fn escaped_len_max(&self) -> usize {
         let escaped_len = |text: &str| {
-            let escapes = text.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\'));
-            text.len() + 5 * escapes.count()
+            let escapes =
+                text.bytes().filter(|byte| matches!(byte, b'\x08'..=b'\r' | b'"' | b'\\'));
+            text.len() + escapes.count()
         };
         let texts = [self.key, self.key_b64.as_deref(), self.value, self.value_b64.as_deref()];
         texts.into_iter().flatten().map(escaped_len).sum()

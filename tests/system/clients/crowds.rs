@@ -162,6 +162,27 @@ fn native_put(birth_index: Index, session: u64, len: usize) -> Vec<u8> {
 }
 
 #[test]
+fn the_json_of_a_long_value_takes_little_memory_however_many_escapes_it_needs() {
+    let mut cluster = with_memory(1, memory_mib());
+    cluster.start_all();
+    let clerk = cluster.clerk();
+    for _ in 0..3 {
+        clerk.put("k", vec![1; VALUE_LEN_MAX]).expect("it serves");
+    }
+    let peak_mib = || memory_kib(cluster.pid(0), "VmHWM:") >> 10;
+    let before_mib = peak_mib();
+    let reads = ["GET /history?key=k", "GET /kv/?prefix=k"]
+        .map(|read| format!("{read} {HTTP_HEAD}Connection: close\r\n\r\n"));
+    for request in reads {
+        let mut stream = TcpStream::connect(cluster.http_addr(0)).expect("it listens");
+        stream.write_all(request.as_bytes()).expect("it reads");
+        let response = std::io::read_to_string(stream).expect("it answers");
+        assert!(VALUE_LEN_MAX <= response.matches("\\u0001").count() && !response.contains('\x01'));
+    }
+    assert!(peak_mib() < before_mib + 12, "from {before_mib} to {} MiB", peak_mib());
+}
+
+#[test]
 #[ignore = "full tier"]
 fn all_connections_of_a_small_full_node_can_read_watch_and_upload_long_values_at_once() {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");

@@ -46,7 +46,7 @@ impl Server {
 impl ErrorLimits {
     /// Authenticates a client by passing its certificate name or token to `identify`.
     ///
-    /// `takes_tokens` says whether the cluster has users. Without users any token would do, so TLS
+    /// `takes_tokens` says whether the cluster has an admin. Without one any token might do, so TLS
     /// then requires a certificate. A refusal names the client's address, so that each address is
     /// logged.
     pub(crate) fn check<T>(
@@ -72,8 +72,8 @@ impl ErrorLimits {
         }
         if !takes_tokens && certificate.is_none() && socket.is_encrypted() {
             return refuse(
-                "it shows no certificate, and tokens are not accepted because there are no users: \
-                 it needs --tls",
+                "it shows no certificate, and tokens are not accepted until a user is an admin \
+                 of all keys: it needs --tls",
             );
         }
         let user = match certificate

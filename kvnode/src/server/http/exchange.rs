@@ -23,6 +23,7 @@ use crate::server::limits::{
     HTTP_1_0_LIST_LEN_MAX, HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS,
     HTTP_WATCH_RETRY_MAX,
 };
+use crate::server::stream::Output;
 
 /// The HTTP part of a client's connection: the request that is being answered, or was answered
 /// last.
@@ -62,6 +63,13 @@ pub(crate) struct Exchange {
     /// The length of the request's head until its response is complete, as a bound for the keys and
     /// tags in `ask`.
     head_len: usize,
+}
+
+/// The form of what an exchange has appended to its connection's output.
+#[derive(PartialEq, Eq)]
+enum Form {
+    Plain,
+    CompactJson,
 }
 
 /// Lines of a list, with the header fields for a response that begins with them.
@@ -248,13 +256,20 @@ impl Exchange {
     }
 
     /// Responds with the reply of the node.
-    pub(crate) fn reply(&mut self, reply: &Reply, out: &mut Vec<u8>) {
+    pub(crate) fn reply(&mut self, reply: &Reply, output: &mut Output) {
+        let start = output.buffer().len();
+        if self.write_reply(reply, output.buffer()) == Form::CompactJson {
+            output.mark_compact_json(start);
+        }
+    }
+
+    fn write_reply(&mut self, reply: &Reply, out: &mut Vec<u8>) -> Form {
         let unconfirmed = self.unconfirmed.take();
         if let Reply::Records { position, .. } = reply
             && unconfirmed.is_some_and(|named| named <= *position)
         {
             self.has_next_part = true;
-            return;
+            return Form::Plain;
         }
         if let HttpRequestKind::Write { command, pooled, .. } = &mut self.ask {
             *command = Vec::new();
@@ -298,7 +313,7 @@ impl Exchange {
             }
             (HttpRequestKind::Caller, Reply::Caller { user, enforced }) => {
                 lines::caller(user.as_ref(), *enforced, &mut body);
-                Response::new("200 OK", body).with(&format!("Content-Type: {JSON_LINES}"))
+                Response::compact_json("200 OK", body).with(&format!("Content-Type: {JSON_LINES}"))
             }
             (HttpRequestKind::Lines(list), _)
                 if let Some((position, rest)) = list.write(reply, &mut body) =>
@@ -309,16 +324,22 @@ impl Exchange {
                 };
                 let age = age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
                 let fields = fields(&format!("{JSON_LINES}{age}"), position);
-                return self.list(Page { fields, lines: body }, rest, out);
+                self.list(Page { fields, lines: body }, rest, out);
+                return Form::CompactJson;
             }
             (HttpRequestKind::Watch(read), Reply::Events(page)) => {
-                return self.events(read.clone().after(page), page, out);
+                self.events(read.clone().after(page), page, out);
+                return Form::CompactJson;
             }
-            _ if self.is_begun => return self.abort(&refusal(reply), out),
+            _ if self.is_begun => {
+                self.abort(&refusal(reply), out);
+                return Form::Plain;
+            }
             (HttpRequestKind::Write { .. }, _) if self.may_be_done => unknown(),
             (_, reply) => refusal(reply),
         };
         self.respond(&response, out);
+        if response.is_compact_json { Form::CompactJson } else { Form::Plain }
     }
 
     /// Aborts a streamed response whose status is already sent. The terminating chunk is left out,
@@ -339,7 +360,7 @@ impl Exchange {
         }
         let rest = rest.map(HttpRequestKind::Lines);
         if rest.is_none() && !self.is_begun {
-            self.respond(&Response::new("200 OK", page.lines).with(&page.fields), out);
+            self.respond(&Response::compact_json("200 OK", page.lines).with(&page.fields), out);
         } else if self.is_chunked {
             if self.begin(&page.fields, out) {
                 // Otherwise the few bytes after a long page would double the buffer.
@@ -512,7 +533,7 @@ mod tests {
             Instant::now()
         )));
         let mut out = Vec::new();
-        exchange.reply(reply, &mut out);
+        exchange.write_reply(reply, &mut out);
         String::from_utf8(out).unwrap()
     }
 
@@ -524,7 +545,7 @@ mod tests {
         assert_eq!(exchange.request(), Request::Read(Query::position(false)));
         let mut out = Vec::new();
         let caught_up = Reply::Records { position: Index(9), age_ms: None, records: Vec::new() };
-        exchange.reply(&caught_up, &mut out);
+        exchange.write_reply(&caught_up, &mut out);
         assert!(out.is_empty() && exchange.has_next_part);
         assert_eq!(exchange.request(), Request::Write { command: &[1] });
     }
@@ -594,9 +615,9 @@ mod tests {
         let all = Query::scan(RangeRead::default(), false);
         exchange.ask = HttpRequestKind::Lines(List::new(all, usize::MAX));
         let page = RangePage { scan: Some(7), position: Index(9), ..RangePage::default() };
-        exchange.reply(&Reply::Range(page), &mut out);
+        exchange.write_reply(&Reply::Range(page), &mut out);
         assert!(exchange.has_next_part && !exchange.closes);
-        exchange.reply(&Reply::ScanLost, &mut out);
+        exchange.write_reply(&Reply::ScanLost, &mut out);
         assert!(
             exchange.closes && out.ends_with(b"{\"error\":\"not done: try again\"}\n\r\n"),
             "{}",
@@ -612,9 +633,9 @@ mod tests {
         exchange.ask = HttpRequestKind::Lines(List::new(all, usize::MAX));
         let records = vec![KeyRecord::default()];
         let page = RangePage { scan: Some(7), records, ..RangePage::default() };
-        exchange.reply(&Reply::Range(page), &mut out);
+        exchange.write_reply(&Reply::Range(page), &mut out);
         assert!(out.is_empty() && exchange.has_next_part && exchange.body_len() > 0);
-        exchange.reply(&Reply::ScanLost, &mut out);
+        exchange.write_reply(&Reply::ScanLost, &mut out);
         assert!(out.starts_with(b"HTTP/1.1 503 ") && exchange.body_len() == 0);
     }
 
@@ -637,7 +658,7 @@ mod tests {
         let events = [5, 5, 6, 9].map(event).into();
         let cursor = Some(77);
         let page = EventsPage { position: Index(8), cursor, events, ..EventsPage::default() };
-        exchange.reply(&Reply::Events(page), &mut out);
+        exchange.write_reply(&Reply::Events(page), &mut out);
         let text = String::from_utf8(out).unwrap();
         let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
         assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 4), "{text}");

@@ -1,10 +1,12 @@
-//! Writes keys, changes, leases and locks as JSON lines.
+//! Writes keys, changes, leases and locks as lines of compact JSON.
 
 use documents::{Event, Item, ListedClaim, ListedLease, ListedRole, Pair, Record, Start};
 use node::limits::PAGE_BYTES_MAX;
 use raft::Index;
 use serde::Serialize;
 use wire::{Change, ChangeKind, Holder, KeyEvent, KeyRecord, LeaseStatus, LockClaim, User};
+
+use crate::server::compact_json::write_line as line;
 
 /// Enough bytes for the fields of a line other than the key and the value.
 const OTHER_FIELDS_LEN: usize = 1 << 10;
@@ -62,11 +64,6 @@ pub(crate) fn caller(user: Option<&User>, enforced: bool, out: &mut Vec<u8>) {
     }
 }
 
-fn line(document: &impl Serialize, out: &mut Vec<u8>) {
-    serde_json::to_writer(&mut *out, document).expect("memory does not fail");
-    out.push(b'\n');
-}
-
 fn event_of<'a>(change: &'a Change, cut: usize, out: &mut Vec<u8>) -> Event<'a> {
     let has_value = matches!(change.kind, ChangeKind::Put | ChangeKind::Append);
     let pair = reserve_pair(&change.key, has_value.then_some(&change.value), cut, out);
@@ -74,8 +71,7 @@ fn event_of<'a>(change: &'a Change, cut: usize, out: &mut Vec<u8>) -> Event<'a> 
 }
 
 /// Returns a key with at most `cut` bytes of its value. For a large value, it reserves the exact
-/// room in `out`, because escapes can make a text six times as long, and doubling the buffer could
-/// waste as much again.
+/// room in `out`, because doubling the buffer could waste as much again.
 fn reserve_pair<'a>(
     key: &'a [u8],
     value: Option<&'a [u8]>,

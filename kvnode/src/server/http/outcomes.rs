@@ -8,6 +8,7 @@ use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, W
 
 use super::refusal::{no_such_key, no_such_lease, precondition_failed, too_long};
 use super::response::Response;
+use crate::server::compact_json;
 
 /// The kind of an HTTP write, which decides how its outcome is turned into a response.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +41,11 @@ pub(super) fn written(
 ) -> Response<'static> {
     let Written { outcome, position } = *written;
     let response = match (subject, outcome) {
-        (Subject::Txn, _) => Response::json(txn_status(outcome), &TxnResult::new(written, reads)),
+        (Subject::Txn, _) => {
+            let mut body = Vec::new();
+            compact_json::write_line(&TxnResult::new(written, reads), &mut body);
+            Response::compact_json(txn_status(outcome), body).with("Content-Type: application/json")
+        }
         (_, WriteOutcome::Failed { error, .. }) => failed(error),
         (_, WriteOutcome::ClaimNotFound) => no_such_claim(),
         (_, WriteOutcome::NotSwapped { version }) => precondition_failed(version),

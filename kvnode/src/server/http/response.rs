@@ -8,6 +8,8 @@ use httpdate::HttpDate;
 use raft::Index;
 use serde::Serialize;
 
+use crate::server::compact_json;
+
 /// The response header with the log index at which a write took effect, or whose state a response
 /// shows.
 pub(super) const POSITION: &str = "Kvraft-Position";
@@ -19,6 +21,8 @@ pub(crate) struct Response<'a> {
     /// Header fields, each with its line end.
     pub(crate) fields: String,
     pub(crate) body: Cow<'a, [u8]>,
+    /// Whether the body is [`compact_json`], which must be marked as such in the output.
+    pub(crate) is_compact_json: bool,
 }
 
 /// How a response is sent.
@@ -49,6 +53,11 @@ impl Response<'static> {
         Response::new(status, body).with("Content-Type: application/json")
     }
 
+    /// Returns a response whose body is [`compact_json`].
+    pub(crate) fn compact_json(status: &'static str, body: Vec<u8>) -> Response<'static> {
+        Response { is_compact_json: true, ..Response::new(status, body) }
+    }
+
     /// Returns the response to a request that was not carried out, and may be sent again. A proxy
     /// can use the same status for a request that has reached a node, so a header field tells them
     /// apart.
@@ -64,7 +73,7 @@ impl Response<'static> {
 
 impl<'a> Response<'a> {
     pub(crate) fn new(status: &'static str, body: impl Into<Cow<'a, [u8]>>) -> Response<'a> {
-        Response { status, fields: String::new(), body: body.into() }
+        Response { status, fields: String::new(), body: body.into(), is_compact_json: false }
     }
 
     /// Adds a header field.
@@ -85,11 +94,12 @@ impl<'a> Response<'a> {
     }
 
     pub(crate) fn write(&self, Delivery { has_body, closes }: Delivery, out: &mut Vec<u8>) {
-        let Response { status, fields, body } = self;
+        let Response { status, fields, body, is_compact_json } = self;
+        let len = if *is_compact_json { compact_json::expanded_len(body) } else { body.len() };
         // These two never have a body, and no length.
         let length = match status.get(..3) {
             Some("204" | "304") => String::new(),
-            _ => format!("Content-Length: {}\r\n", body.len()),
+            _ => format!("Content-Length: {len}\r\n"),
         };
         head(status, &[fields, &length], closes, out);
         if has_body {
@@ -130,8 +140,8 @@ pub(crate) fn begin(fields: &str, is_chunked: bool, closes: bool, out: &mut Vec<
 /// Enough bytes for what surrounds a chunk, and for the end of the response.
 pub(crate) const CHUNK_FRAMING_LEN: usize = 32;
 
-/// Appends what `write` produces as one chunk of the body. An empty chunk is left out, because it
-/// would end the response.
+/// Appends the [`compact_json`] that `write` produces as one chunk of the body. An empty chunk is
+/// left out, because it would end the response.
 pub(crate) fn part(is_chunked: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     const LENGTH: usize = "00000000\r\n".len();
     if !is_chunked {
@@ -140,7 +150,7 @@ pub(crate) fn part(is_chunked: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut 
     let start = out.len();
     out.extend_from_slice(&[0; LENGTH]);
     write(out);
-    let len = out.len() - start - LENGTH;
+    let len = compact_json::expanded_len(&out[start + LENGTH..]);
     if len == 0 {
         return out.truncate(start);
     }
