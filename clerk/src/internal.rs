@@ -23,6 +23,7 @@ pub use crate::options::new_core;
 pub use crate::overview::*;
 pub use crate::request::{Request, TypedRequest};
 pub use crate::resume_token::Purpose;
+pub use crate::transport::reply_memory::ReplyMemory;
 pub use crate::transport::{Finished, OnFinished, Transport, micros};
 use crate::{Clerk, ClerkError, ResumeToken, Timeout};
 
@@ -38,6 +39,14 @@ pub fn adaptive_if_default(timeout: Duration) -> Timeout {
         Timeout::Adaptive
     } else {
         Timeout::Exact(timeout)
+    }
+}
+
+/// This method needs the feature `internals`, and any release may break it.
+impl crate::EventLoop {
+    /// Makes long replies wait for their turn in `memory`, which other event loops may share.
+    pub fn limit_replies(&mut self, memory: ReplyMemory) {
+        self.transport().reply_memory = Some(memory);
     }
 }
 

@@ -2,6 +2,7 @@
 
 #[cfg(not(feature = "tls"))]
 mod no_tls; // stands in for the crate `tls`
+pub(crate) mod reply_memory; // a limit on the long replies of many clients
 pub(crate) mod resolve; // name lookups without blocking
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 #[cfg(not(feature = "tls"))]
 use no_tls as tls;
+use reply_memory::{ReplyMemory, Reservation, SHORT_LEN};
 use resolve::{Lookup, Resolver, without_code};
 use tls::Refusal;
 use wire::address::Address;
@@ -35,6 +37,8 @@ const READ_LEN: usize = 256 << 10;
 const EXPOSED_TOKEN: &str = "a token is sent to another machine only with TLS: set --tls-ca";
 /// The most reads from one connection before the others get their turn.
 const READS_MAX: usize = 8;
+/// How often a connection checks whether it has got the memory for a long reply.
+const MEMORY_CHECK: Duration = Duration::from_millis(1);
 /// The most events that one poll returns. The rest follow in the next turn.
 const EVENTS_MAX: usize = 1024;
 
@@ -65,6 +69,10 @@ pub struct Transport {
     unsent: Vec<usize>,
     /// Sockets that may have more to read, without a new event.
     unread: BTreeSet<usize>,
+    /// The limit on arriving replies, if there is one.
+    pub(crate) reply_memory: Option<ReplyMemory>,
+    /// Sockets that wait for `reply_memory`.
+    waiting: BTreeSet<usize>,
     resolver: Resolver,
     /// The TLS settings, or `None` for plain connections.
     tls: Option<tls::Client>,
@@ -90,6 +98,8 @@ struct Socket {
     others: Vec<SocketAddr>,
     unsent: Vec<u8>,
     sent_len: usize,
+    /// The memory for the long frame that is arriving, or that has arrived in this turn.
+    reservation: Option<Reservation>,
 }
 
 impl Transport {
@@ -114,6 +124,8 @@ impl Transport {
             next_socket: 1,
             unsent: Vec::new(),
             unread: BTreeSet::new(),
+            reply_memory: None,
+            waiting: BTreeSet::new(),
             resolver: Resolver::new(waker),
             #[cfg(feature = "tls")]
             tls: options.tls.clone(),
@@ -179,7 +191,8 @@ impl Transport {
             return Duration::ZERO;
         }
         let due_us = self.timers.first().map_or(u64::MAX, |(due_us, _)| *due_us);
-        Duration::from_micros(due_us.saturating_sub(self.now_us()))
+        let until_timer = Duration::from_micros(due_us.saturating_sub(self.now_us()));
+        if self.waiting.is_empty() { until_timer } else { until_timer.min(MEMORY_CHECK) }
     }
 
     /// Carries out pending actions, then waits for events for at most `wait`. Returns whether a
@@ -197,6 +210,7 @@ impl Transport {
             Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
             _ => {}
         }
+        self.unread.append(&mut self.waiting);
         for socket in std::mem::take(&mut self.unread) {
             // The event that left it unread may have announced the end of the stream, too.
             let may_have_ended = true;
@@ -309,6 +323,7 @@ impl Transport {
             others: Vec::new(),
             unsent: Vec::new(),
             sent_len: 0,
+            reservation: None,
         };
         self.sockets.insert(token, socket);
         self.clients[at].sockets.push((connection, token));
@@ -405,10 +420,11 @@ impl Transport {
     }
 
     fn read(&mut self, token: usize, now_us: u64, may_have_ended: bool) {
-        for _ in 0..READS_MAX {
+        for round in 0..READS_MAX {
+            let Some(len) = self.next_read_len(token, round == 0) else { return };
             let Some(socket) = self.sockets.get_mut(&token) else { return };
             let Some(stream) = &mut socket.stream else { return };
-            match stream.read(&mut self.read_buffer) {
+            match stream.read(&mut self.read_buffer[..len]) {
                 Ok(0) => {
                     return self
                         .lose(token, Reason::Closed { message: "ended by the node".into() });
@@ -421,7 +437,7 @@ impl Transport {
                     );
                     // A short read means that the socket is empty, except with TLS. But an end of
                     // file that came with the same event causes no other event.
-                    if count < self.read_buffer.len() && stream.is_drained() && !may_have_ended {
+                    if count < len && stream.is_drained() && !may_have_ended {
                         return;
                     }
                 }
@@ -431,6 +447,32 @@ impl Transport {
             }
         }
         self.unread.insert(token);
+    }
+
+    /// Returns how much to read from a socket now, or `None` if it must wait for a later turn.
+    ///
+    /// With `reply_memory`, a turn reads either a few short frames or one long one, up to its last
+    /// byte. The caller has taken that reply by the next turn, which frees its memory.
+    fn next_read_len(&mut self, token: usize, is_first_of_turn: bool) -> Option<usize> {
+        let Some(memory) = &self.reply_memory else { return Some(READ_LEN) };
+        let socket = self.sockets.get_mut(&token)?;
+        let input = self.clients[socket.client].core.input(socket.connection);
+        let Some(input) = input else { return Some(SHORT_LEN) };
+        if let Some((frame_len, _)) = input.incomplete().filter(|(len, _)| SHORT_LEN < *len) {
+            if socket.reservation.get_or_insert_with(|| memory.reserve(frame_len)).is_granted() {
+                return Some(READ_LEN.min(frame_len - input.pending_len()));
+            }
+            self.waiting.insert(token);
+            return None;
+        }
+        if !is_first_of_turn {
+            self.unread.insert(token);
+            return None;
+        }
+        if socket.reservation.take().is_some() {
+            input.release();
+        }
+        Some(SHORT_LEN)
     }
 
     fn flush(&mut self, token: usize) {

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use clerk::internal::requests;
+use clerk::internal::{ReplyMemory, requests};
 use clerk::{AsyncClerk, ClerkError, Reason};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -40,6 +40,8 @@ pub(crate) struct Gateway {
     pub(crate) metrics: Metrics,
     /// The client of the cluster that uses the gateway's own credentials.
     pub(crate) clerk: AsyncClerk,
+    /// The memory in which long replies of the nodes arrive, for the clerks of all users.
+    arriving: ReplyMemory,
     pub(crate) replies: Arc<Buffers>,
     pub(crate) events: Arc<Buffers>,
     pub(crate) snapshots: Semaphore,
@@ -80,8 +82,10 @@ impl Gateway {
     pub(crate) fn new(options: Options, memory_bytes: u64) -> anyhow::Result<Gateway> {
         let quotas = Quotas::new(memory_bytes, options.max_buffer_bytes)?;
         let name = options.advertise.first().cloned().unwrap_or(options.listen.to_string());
+        let arriving = ReplyMemory::default();
         Ok(Gateway {
-            clerk: start_clerk(&options.cluster.endpoints, options.clerk()?)?,
+            clerk: start_clerk(&options.cluster.endpoints, options.clerk()?, &arriving)?,
+            arriving,
             // Unread replies give way early enough for those that wait behind them.
             replies: Buffers::new(
                 options.client_timeout,
@@ -153,7 +157,8 @@ impl Gateway {
     pub(crate) fn connect(&self, settings: clerk::Options) -> Result<AsyncClerk> {
         let cluster_id = self.node.borrow().as_ref().map(|node| node.cluster_id);
         let origin = self.node.borrow().as_ref().and_then(|node| node.origin());
-        start_clerk(self.addresses(), settings.with_cluster_id(cluster_id).with_origin(origin))
+        let settings = settings.with_cluster_id(cluster_id).with_origin(origin);
+        start_clerk(self.addresses(), settings, &self.arriving)
             .map_err(|error| Error::Other(tonic::Code::Unavailable, format!("kvetcd: {error:#}")))
     }
 
@@ -259,8 +264,10 @@ impl Gateway {
 fn start_clerk(
     endpoints: impl IntoIterator<Item = impl AsRef<str>>,
     settings: clerk::Options,
+    arriving: &ReplyMemory,
 ) -> anyhow::Result<AsyncClerk> {
     let (clerk, mut event_loop) = AsyncClerk::without_thread(endpoints, settings)?;
+    event_loop.limit_replies(arriving.clone());
     // It is no pipe, and is never read. But tokio has no other safe way to wait for a descriptor.
     let events = pipe::Receiver::from_owned_fd_unchecked(event_loop.as_fd().try_clone_to_owned()?)?;
     tokio::spawn(async move {

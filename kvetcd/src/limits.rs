@@ -17,8 +17,8 @@ pub(crate) const JSON_VALUES_MAX: usize = 16 * wire::limits::TXN_ITEMS_MAX;
 /// The least memory with which a gateway starts. Its quotas then still admit the longest request.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// The memory that no quota gets. It is for the program, for the one request that is being parsed,
-/// and for what the allocator keeps.
-pub(crate) const FIXED_BYTES: usize = 48 << 20;
+/// for the replies that are arriving from the nodes, and for what the allocator keeps.
+pub(crate) const FIXED_BYTES: usize = (36 << 20) + clerk::internal::ReplyMemory::BYTES;
 /// The highest default of `--max-buffer-bytes`.
 pub(crate) const BUFFER_BYTES_DEFAULT_MAX: usize = 1 << 30;
 /// The memory counted for each connection: the buffers of TLS and HTTP, and the head of a request.

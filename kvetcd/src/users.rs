@@ -75,6 +75,9 @@ pub(crate) struct Users {
     pub(crate) memory: Arc<Account>,
     /// The users whose tokens were verified, by the hash of the token.
     known: Mutex<BTreeMap<TokenHash, KnownUser>>,
+    /// The user for calls whose token is ignored because the cluster enforces none. It is `own`,
+    /// except that it is revoked once the cluster does.
+    lenient: Mutex<Option<Arc<User>>>,
 }
 
 /// The user of a verified token.
@@ -88,7 +91,7 @@ impl Users {
     pub(crate) fn new(gateway: &Arc<Gateway>) -> anyhow::Result<Users> {
         let memory = Account::root(gateway.quotas.buffer_bytes);
         let own = User::new(gateway, gateway.options.clerk()?, gateway.clerk.clone(), &memory);
-        Ok(Users { own, memory, known: Mutex::default() })
+        Ok(Users { own, memory, known: Mutex::default(), lenient: Mutex::default() })
     }
 
     pub(crate) fn token_count(&self) -> usize {
@@ -114,6 +117,13 @@ impl Users {
             && options.lend_to.is_empty()
             && (peer.name.is_some() || !peer.is_encrypted);
         if is_lent || is_anonymous { Ok(self.own.clone()) } else { Err(Error::NoUser) }
+    }
+
+    /// Like `without_token`, for a caller whose token the cluster ignores so far.
+    pub(crate) fn with_ignored_token(&self, peer: &Peer) -> Result<Arc<User>> {
+        let User { gateway, settings, clerk, .. } = &*self.without_token(peer)?;
+        let new = || User::new(gateway, settings.clone(), clerk.clone(), &self.memory);
+        Ok(self.lenient.lock().get_or_insert_with(new).clone())
     }
 
     /// Asks the cluster whose token this is. A wrong one costs no more than a read.
@@ -159,7 +169,16 @@ impl Users {
                 .iter()
                 .map(|(hash, known)| self.recheck(*hash, known.user.clone()))
                 .collect();
-            join_all(checks).await;
+            tokio::join!(join_all(checks), self.recheck_ignored());
+        }
+    }
+
+    async fn recheck_ignored(&self) {
+        let Some(user) = self.lenient.lock().clone() else { return };
+        let unknown = requests::who_is(TokenHash([0; 32]));
+        if user.identity(unknown).await.is_ok_and(|identity| identity.enforced) {
+            *self.lenient.lock() = None;
+            user.is_revoked.send_replace(true);
         }
     }
 

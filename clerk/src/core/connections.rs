@@ -45,6 +45,13 @@ impl Core {
         self.proceed();
     }
 
+    /// Returns the buffer of the bytes that have arrived on a connection.
+    pub(crate) fn input(&mut self, connection: ConnectionId) -> Option<&mut wire::FrameBuffer> {
+        let id = self.servers.by_connection(connection)?;
+        let link = &mut self.servers.get_mut(id).link;
+        if link.connection() == Some(connection) { link.buffer() } else { None }
+    }
+
     /// Handles a connection that was closed, or could not be established.
     pub fn closed(&mut self, now_us: u64, connection: ConnectionId, reason: Reason) {
         self.advance_clock(now_us);

@@ -261,6 +261,11 @@ impl EventLoop {
         Some(self.until_due(since_boot()).min(self.lanes.transport.until_due()))
     }
 
+    #[cfg(feature = "internals")]
+    pub(crate) fn transport(&mut self) -> &mut crate::transport::Transport {
+        &mut self.lanes.transport
+    }
+
     fn until_due(&self, now: Duration) -> Duration {
         let guard = self.due.first().map(|(due, _)| *due);
         let times = [guard, self.sleepers.keys().next().copied(), self.closes];

@@ -309,7 +309,7 @@ async fn identify(connection: &Connection, head: &Parts) -> Result<Arc<User>> {
             let _memory = admit(open_memory)?;
             match connection.note_guess(server.users.check(peer, token).boxed().await) {
                 // etcd, too, ignores tokens while it has no users.
-                Err(Error::AuthNotEnabled) => server.users.without_token(peer)?,
+                Err(Error::AuthNotEnabled) => server.users.with_ignored_token(peer)?,
                 checked => checked?,
             }
         }

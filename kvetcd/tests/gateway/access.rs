@@ -111,6 +111,17 @@ fn a_new_role_is_enforced_without_an_admin_and_works_from_the_current_revision()
 }
 
 #[test]
+fn a_watch_whose_token_was_ignored_ends_when_the_first_role_is_granted() {
+    let (cluster, gateway) = start("");
+    run(&cluster, "kvcli user add app; kvcli user token app app.token");
+    let app = gateway.with(&format!("Token: {}", token(&cluster, "app")));
+    let mut stream = app.watch(json!({"key": "secret"}));
+    run(&cluster, "kvcli user grant app read app/");
+    assert_eq!(stream.next().unwrap_err(), INVALID);
+    assert_eq!(app.get("secret").unwrap_err(), DENIED);
+}
+
+#[test]
 fn the_credentials_of_a_proxy_are_ignored_and_give_no_rights() {
     let (cluster, gateway) = start("");
     let [basic, bearer] =

@@ -52,6 +52,32 @@ fn a_gateway_with_its_least_memory_survives_clients_that_all_read_more_than_that
 }
 
 #[test]
+fn a_gateway_with_its_least_memory_survives_long_events_for_all_its_tokens() {
+    let (cluster, gateway) = start_limited("-d 131072");
+    let tokens = (0..10).map(|number| {
+        let user = format!("u{number}");
+        let file = cluster.path().join(&user).display().to_string();
+        cluster.kvcli(["user", "add", &user]).expect_code(0);
+        cluster.kvcli(["user", "token", &user, &file]).expect_code(0);
+        cluster.kvcli(["user", "grant", &user, "read", "k"]).expect_code(0);
+        std::fs::read_to_string(file).unwrap()
+    });
+    let users: Vec<_> = tokens.map(|it| gateway.with(&format!("Token: {}", it.trim()))).collect();
+    let since = gateway.put("k", "").unwrap();
+    for _ in 0..4 {
+        gateway.put("k", &"v".repeat(1_500_000)).unwrap();
+    }
+    let create = json!({"key": "k", "start_revision": since + 1, "prev_kv": true});
+    let watch = json!({"create_request": create});
+    let mut streams: Vec<_> =
+        users.iter().cycle().take(100).map(|user| user.begin("watch", watch.clone())).collect();
+    gateway.put("k", "last").unwrap();
+    streams.iter_mut().for_each(crate::client::Call::wait_for_bytes);
+    drop(streams);
+    gateway.wait_for_metric("buffer_bytes", 0);
+}
+
+#[test]
 fn an_address_gets_half_of_the_connection_limit_at_most() {
     let (_cluster, gateway) = start_limited("-n 80");
     gateway.wait_for_metric("connections", 1);
