@@ -315,7 +315,7 @@ impl State {
         let is_open = matches!(op.op(), Op::User(_))
             && wire::LEVEL_0_5 <= self.level.level
             && !self.users.are_enforced()
-            && !self.users.limited.contains(author);
+            && !self.users.limits_name(author);
         if is_open { "" } else { author }
     }
 

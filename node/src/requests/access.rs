@@ -300,7 +300,13 @@ impl<'a> Access<'a> {
     /// one even if the client needs no roles, because it matters who has limited a user.
     pub(super) fn author(&self, caller: &Caller, op: &Op<'_>) -> &'a str {
         let is_named = matches!(op, Op::User(_)) && wire::LEVEL_0_5 <= self.state.level.level;
-        if is_named { &self.user(caller).name } else { self.owner(caller) }
+        if !is_named {
+            return self.owner(caller);
+        }
+        let self_removed = caller.name.as_ref().and_then(|it| self.state.users.self_removed(it));
+        self_removed
+            .filter(|_| caller.credentials.token.is_none())
+            .unwrap_or(&self.user(caller).name)
     }
 
     /// Returns whether a client with these credentials needs roles.

@@ -586,7 +586,7 @@ impl Keyspace {
                 list.as_chunks().0.contains(&version.to_le_bytes()) != excluded
             }
             Condition::UnchangedSince(position) => {
-                slot.is_some_and(|slot| slot.modified <= position)
+                slot.is_some_and(|slot| self.modified_for(slot.modified, position) <= position)
             }
             Condition::Locked(_) => unreachable!("it is about a lock"),
         }

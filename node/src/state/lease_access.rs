@@ -2,9 +2,10 @@
 //! applies the write, because earlier entries may have given the lease other keys or an owner.
 //!
 //! A lease has no owner if it was imported, or granted to a client that needed no roles. Its keys
-//! then tell who holds it. If it has none, nothing does, and it is *open*: every writer may renew
-//! it for as long as it exists, so that no stranger can take it from its holder. The first user
-//! who does so becomes its owner for all other purposes.
+//! then tell who holds it: the first user who renews it and may write them all becomes its owner.
+//! If it has no keys, nothing tells, and it is *open*: every writer may renew it for as long as it
+//! exists, so that no stranger can take it from its holder. The first user who does so becomes its
+//! owner for all other purposes.
 
 use wire::{DecodedOp, LEVEL_0_4, LEVEL_0_5, LeaseId, LeaseOp, Op, Role, User};
 
@@ -50,7 +51,8 @@ impl State {
             }
             LeaseUse::Renew if self.keyspace.leases.is_open(lease) => true,
             LeaseUse::Attach if self.keyspace.leases.is_open(lease) => is_usable,
-            LeaseUse::Renew | LeaseUse::Attach => writes_all() || shares(),
+            LeaseUse::Renew => writes_all() || shares(),
+            LeaseUse::Attach => writes_all(),
         }
     }
 
@@ -98,15 +100,25 @@ impl State {
     }
 
     /// Keeps the open leases that `op` names open, although the user `name` may give them keys now.
-    /// A renewal makes that user the owner of one that has none.
+    /// A renewal makes that user the owner of one that has none, if it may write all its keys.
     pub(super) fn note_use_of_leases(&mut self, name: &str, op: &DecodedOp<'_>) {
         if self.level.level < LEVEL_0_5 {
             return;
         }
+        let user = self.users.get(name);
+        if user.is_some_and(is_admin) {
+            return;
+        }
+        let owner = (LeaseUse::of(op.op()) == LeaseUse::Renew).then_some(name);
         for lease in op.leases() {
-            if self.keyspace.leases.is_open(lease) && !self.users.get(name).is_some_and(is_admin) {
-                let owner = (LeaseUse::of(op.op()) == LeaseUse::Renew).then_some(name);
-                self.keyspace.leases.keep_open(lease, owner);
+            let leases = &self.keyspace.leases;
+            let is_claimed = || {
+                owner.is_some()
+                    && leases.holder(lease).is_some_and(|holder| holder.user.is_empty())
+                    && user.is_some_and(|user| self.keyspace.outside_of(lease, user).is_none())
+            };
+            if leases.is_open(lease) || is_claimed() {
+                self.keyspace.leases.note_use(lease, owner);
             }
         }
     }

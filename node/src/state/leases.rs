@@ -146,15 +146,16 @@ impl Leases {
         })
     }
 
-    /// Makes a lease stay open, and gives it to `owner` unless it has one.
-    pub(crate) fn keep_open(&mut self, id: LeaseId, owner: Option<&str>) {
+    /// Gives a lease to `owner` unless it has one. If the lease is open, it stays so.
+    pub(crate) fn note_use(&mut self, id: LeaseId, owner: Option<&str>) {
+        let stays_open = self.is_open(id);
         let Some(mut lease) = self.table.get(&id).cloned() else { return };
         if let Some(owner) = owner.filter(|_| lease.holder.user.is_empty()) {
             lease.holder =
                 Rc::new(Holder { user: owner.to_owned(), ..Holder::clone(&lease.holder) });
         }
         self.remove(id);
-        self.insert(id, Lease { stays_open: true, ..lease });
+        self.insert(id, Lease { stays_open, ..lease });
     }
 
     /// Renews a lease. Returns false if it does not exist, or has expired.

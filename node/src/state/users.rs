@@ -56,12 +56,23 @@ impl Users {
         match (&credentials.token, &credentials.certificate) {
             (Some(token), _) => self.by_token.get(token).is_none_or(|it| self.limited.contains(it)),
             (None, Some(certificate)) => {
-                self.limited.contains(&certificate.name)
+                self.limits_name(&certificate.name)
                     || self.get(&certificate.name).is_none()
                         && self.limited.may_be_forgotten(certificate)
             }
             (None, None) => false,
         }
+    }
+
+    /// Returns whether clients of this name need roles even without an admin.
+    pub(crate) fn limits_name(&self, name: &str) -> bool {
+        self.limited.contains(name) && self.self_removed(name).is_none()
+    }
+
+    /// Returns the name if its user has removed itself while nobody else had limited it. Its
+    /// clients are strangers again, and only they can add the user back with its old certificate.
+    pub(crate) fn self_removed(&self, name: &str) -> Option<&str> {
+        self.limited.voluntary(name).filter(|_| !self.table.contains_key(name))
     }
 
     /// Returns the start of the user's role for `range`: the first log position at which it may see
@@ -129,13 +140,14 @@ impl Users {
             return outcome;
         }
         match *op {
-            UserOp::Add { .. } => self.limited.added(name),
+            UserOp::Add { .. } => self.limited.added(name, is_voluntary),
             UserOp::Grant { prefix, .. } => {
                 self.limited.granted(name, prefix, now.position, is_voluntary);
             }
             UserOp::Revoke { .. } => self.limited.revoked(&self.table[name], is_voluntary),
-            UserOp::Remove { .. } if is_voluntary => self.limited.forget(name),
-            UserOp::Remove { .. } => self.limited.removed(name, now.wall_ms, &self.table),
+            UserOp::Remove { .. } => {
+                self.limited.removed(name, now.wall_ms, is_voluntary, &self.table);
+            }
             UserOp::SetToken { .. } | UserOp::AddToken { .. } | UserOp::RevokeTokens { .. } => {}
         }
         self.update();
@@ -375,13 +387,13 @@ mod tests {
     #[test]
     fn the_certificate_of_a_removed_user_stays_out_after_its_name_is_forgotten() {
         let mut users = Users::default();
-        users.limited.removed("ann", 5, &BTreeMap::new());
+        users.limited.removed("ann", 5, false, &BTreeMap::new());
         for number in 0..limited::REMOVED_NAMES_MAX {
             let name = &number.to_string();
             let removed_ms = Some(10);
             users.limited.restore(SavedLimitedName { name, removed_ms, is_voluntary: false });
         }
-        users.limited.removed("0", 10, &BTreeMap::new());
+        users.limited.removed("0", 10, false, &BTreeMap::new());
         assert!(!users.limited.contains("ann"));
         let [old, new] = [5, 6].map(|since_ms| Credentials {
             certificate: Some(wire::CertifiedName { name: "ann".into(), since_ms }),

@@ -80,14 +80,26 @@ fn a_stranger_cannot_attach_a_key_behind_the_renewal_that_gives_a_lease_its_owne
 }
 
 #[test]
-fn a_writer_of_one_lock_of_a_lease_without_owner_may_renew_it_and_attach_keys() {
+fn a_writer_of_one_lock_of_a_lease_without_owner_may_renew_it_but_attach_no_key() {
     let mut world = World::with_imported_lease();
     world.done(ADMIN, Op::Lock(LockOp::Claim { name: b"b", shared: false, lease: LEASE.into() }));
     world.succeeds(ADMIN, attach(b"secret"));
-    for op in [KEEP, attach(b"b")] {
-        world.succeeds(OTHER, op);
+    world.succeeds(OTHER, KEEP);
+    for (client, op) in [(OTHER, attach(b"b")), (USER, KEEP), (USER, attach(b"a"))] {
+        assert!(is_denied(&world.answer(client, op)), "{op:?}");
     }
-    for op in [KEEP, attach(b"a")] {
+}
+
+#[test]
+fn a_holder_that_has_renewed_an_imported_lease_keeps_it_after_deleting_its_keys() {
+    let mut world = World::with_imported_lease();
+    world.succeeds(ADMIN, attach(b"b"));
+    world.succeeds(OTHER, KEEP);
+    world.done(OTHER, Op::delete(b"b"));
+    for op in [KEEP, attach(b"a"), REVOKE] {
         assert!(is_denied(&world.answer(USER, op)), "{op:?}");
+    }
+    for op in [KEEP, attach(b"b"), REVOKE] {
+        world.succeeds(OTHER, op);
     }
 }

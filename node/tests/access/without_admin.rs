@@ -154,3 +154,17 @@ fn the_certificate_of_a_removed_user_does_not_identify_a_new_user_of_that_name()
         assert!(world.may_get(USER, b"a"));
     }
 }
+
+#[test]
+fn a_user_that_has_removed_itself_keeps_its_certificate_only_if_it_adds_itself_again() {
+    for (adder, is_recognised) in [(USER, true), (ADMIN, false)] {
+        let mut world = World::without_admin();
+        world.change(USER, READ_A);
+        world.change(USER, UserOp::Remove { name: "user" });
+        world.change(adder, UserOp::Add { name: "user" });
+        world.change(adder, UserOp::Grant { name: "user", role: Role::Admin, prefix: b"" });
+        let reply = only(world.ask(USER, Request::Read(Query::get(b"a"))));
+        let is_refused = is_denied(&reply) || matches!(reply, Reply::Refused { .. });
+        assert_eq!(!is_refused, is_recognised, "{reply:?}");
+    }
+}

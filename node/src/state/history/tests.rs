@@ -879,6 +879,38 @@ fn readers_of_an_imported_store_must_read_again_if_their_range_has_other_keys() 
 }
 
 #[test]
+fn an_imported_key_has_changed_for_a_client_that_read_the_cluster_before_the_import() {
+    let mut log = Log::at_level_7();
+    let before = log.put("k", "ours");
+    log.import("k");
+    for _ in 0..3 {
+        log.apply(&Command::Expire);
+    }
+    log.finish_import(false);
+    let after = log.history().revision();
+    for (read_at, is_unchanged) in [(SOURCE, true), (before, false), (after, true)] {
+        let range = |relation, bound| Compare::Range {
+            from: b"k",
+            to: None,
+            relation,
+            operand: Operand::Modified(bound),
+        };
+        let condition = wire::Condition::UnchangedSince(read_at);
+        for (compare, expected) in [
+            (Compare::Key { key: b"k", condition }, is_unchanged),
+            (range(Relation::Less, read_at.0 + 1), is_unchanged),
+            (range(Relation::Greater, read_at.0), !is_unchanged),
+        ] {
+            let otherwise = vec![Step::Read(RangeRead::prefix("k"))];
+            let txn = Txn { compares: vec![compare], then: Vec::new(), otherwise };
+            let outcome = log.txn(&txn).outcome;
+            let has_held = matches!(outcome, WriteOutcome::Decided { branches: 1, .. });
+            assert_eq!(has_held, expected, "{txn:?}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
 fn a_watch_that_is_far_behind_does_not_miss_an_imported_key() {
     let mut log = Log::at_level_7();
     let since = log.import("imported").prev();

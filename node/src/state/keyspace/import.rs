@@ -66,6 +66,17 @@ impl Keyspace {
         self.imported_at(position).map_or(position, |imported| imported.position)
     }
 
+    /// Returns when a key that bears the revision `modified` was last written, for a client that
+    /// has read it at `read_at`. If the client has read this cluster before an import, the import
+    /// has changed the key, however old its revision is.
+    pub(super) fn modified_for(&self, modified: Index, read_at: Index) -> Index {
+        let Some(imported) = self.history.imported else { return modified };
+        // A later reader is told the revision, which can be below the import's position.
+        let end = imported.position.min(self.history.revision());
+        let has_missed_it = imported.last < read_at && read_at < end;
+        if has_missed_it && modified <= imported.first { end } else { modified }
+    }
+
     fn imported_at(&self, position: Index) -> Option<ImportedRevisions> {
         self.history
             .imported

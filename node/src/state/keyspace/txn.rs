@@ -170,7 +170,16 @@ impl Keyspace {
             {
                 allowance.examine(self.check(slot).value);
             }
-            !allowance.is_spent() && relates(Some(slot), relation, operand)
+            let modified = match (relation, operand) {
+                (Relation::Less, Operand::Modified(bound)) => {
+                    self.modified_for(slot.modified, Index(bound.saturating_sub(1)))
+                }
+                (Relation::Greater, Operand::Modified(bound)) => {
+                    self.modified_for(slot.modified, Index(bound))
+                }
+                _ => slot.modified,
+            };
+            !allowance.is_spent() && relates(Some(Slot { modified, ..slot }), relation, operand)
         })
     }
 

@@ -46,7 +46,13 @@ impl LimitedNames {
 
     /// Returns whether nobody but the user `name` itself has limited that user.
     pub(crate) fn is_voluntary(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|limits| limits.is_voluntary)
+        self.voluntary(name).is_some()
+    }
+
+    /// Returns the table's own copy of `name`, if nobody but that user has limited it.
+    pub(super) fn voluntary(&self, name: &str) -> Option<&str> {
+        let (name, limits) = self.0.get_key_value(name)?;
+        limits.is_voluntary.then_some(name)
     }
 
     /// Returns whether the certificate may be that of a user who was removed.
@@ -68,8 +74,14 @@ impl LimitedNames {
         Some(&self.0.get(name)?.starts)
     }
 
-    /// Notes that the user `name` was added. It may be the successor of a forgotten one.
-    pub(super) fn added(&mut self, name: &str) {
+    /// Notes that the user `name` was added. It may be the successor of a forgotten one. If it is
+    /// `voluntary`, a user that had removed itself has come back.
+    pub(super) fn added(&mut self, name: &str, voluntary: bool) {
+        if voluntary {
+            self.forget(name);
+        } else if let Some(limits) = self.0.get_mut(name) {
+            limits.is_voluntary = false;
+        }
         if let removed_ms @ Some(_) = self.forgotten_ms() {
             self.0.entry(name.to_owned()).or_insert(Limits { removed_ms, ..Limits::default() });
         }
@@ -91,8 +103,14 @@ impl LimitedNames {
     }
 
     /// Notes that the user `name` was removed at `wall_ms`. `users` are those that remain.
-    pub(super) fn removed(&mut self, name: &str, wall_ms: u64, users: &BTreeMap<String, User>) {
-        self.note_removal(name, Some(wall_ms));
+    pub(super) fn removed(
+        &mut self,
+        name: &str,
+        wall_ms: u64,
+        voluntary: bool,
+        users: &BTreeMap<String, User>,
+    ) {
+        self.note_removal(name, Some(wall_ms)).is_voluntary = voluntary;
         let is_removed =
             |(name, _): &(&String, _)| *name != FORGOTTEN && !users.contains_key(*name);
         let removed = || self.0.iter().filter(is_removed);
@@ -105,13 +123,14 @@ impl LimitedNames {
         }
     }
 
-    fn note_removal(&mut self, name: &str, wall_ms: Option<u64>) {
+    fn note_removal(&mut self, name: &str, wall_ms: Option<u64>) -> &mut Limits {
         let limits = self.0.entry(name.to_owned()).or_default();
         // The clock may have been set back since an earlier removal.
         *limits = Limits { removed_ms: limits.removed_ms.max(wall_ms), ..Limits::default() };
+        limits
     }
 
-    pub(super) fn forget(&mut self, name: &str) {
+    fn forget(&mut self, name: &str) {
         self.0.remove(name);
     }
 
