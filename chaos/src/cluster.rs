@@ -334,7 +334,7 @@ impl Cluster {
     pub(crate) fn stop(&mut self) -> Result<(), Failure> {
         self.heal_all()?;
         if let AnyHosts::Local(local) = &mut self.hosts {
-            local.stop();
+            local.stop()?;
         }
         Ok(())
     }

@@ -43,6 +43,8 @@ pub(crate) enum ProcessFault {
     Kill,
     /// The node is killed with SIGKILL, and restarted at once.
     Restart,
+    /// A restart in which the disk loses or tears what was not flushed.
+    PowerCut,
     /// The node is killed and restarted repeatedly, sometimes while it is still starting.
     CrashLoop,
     /// The node is paused with SIGSTOP.
@@ -94,7 +96,7 @@ pub(crate) enum LinkFault {
 pub(crate) struct ParseFaultError(String);
 
 /// The name and the syntax of every fault.
-pub(crate) const ALL: [(&str, &str); 24] = [
+pub(crate) const ALL: [(&str, &str); 25] = [
     (names::KILL, "kill WHO"),
     (names::RESTART, "restart WHO"),
     (names::CRASH_LOOP, "crash-loop WHO"),
@@ -118,6 +120,7 @@ pub(crate) const ALL: [(&str, &str); 24] = [
     (names::RECOVER, "recover WHO"),
     (names::TRANSFER, "transfer [WHO]"),
     (names::SLOW_DISK, "slow-disk WHO [200ms]"),
+    (names::POWER_CUT, "power-cut WHO"),
     (names::CLOCK_SKEW, "clock-skew WHO [+1h | -1h | x2]"),
 ];
 
@@ -176,6 +179,7 @@ impl Fault {
         match name {
             names::KILL => process(ProcessFault::Kill),
             names::RESTART => process(ProcessFault::Restart),
+            names::POWER_CUT => process(ProcessFault::PowerCut),
             names::CRASH_LOOP => process(ProcessFault::CrashLoop),
             names::PAUSE => process(ProcessFault::Pause),
             names::FLIP => process(ProcessFault::Flip),
@@ -325,10 +329,10 @@ impl Fault {
     /// Returns whether the fault is certain to force a change of leader if it lasts long enough, as
     /// `kill leader` is.
     pub(crate) fn deposes(&self) -> bool {
-        use ProcessFault::{CrashLoop, Kill, Pause, Restart};
+        use ProcessFault::{CrashLoop, Kill, Pause, PowerCut, Restart};
         match self {
             // After a fault of all nodes, the same one may lead again.
-            Fault::Process(Kill | Restart | CrashLoop | Pause, who)
+            Fault::Process(Kill | Restart | PowerCut | CrashLoop | Pause, who)
             | Fault::Partition(Shape::Isolate(who)) => *who == Target::Leader,
             Fault::Transfer(None) => true,
             _ => false,
@@ -415,6 +419,7 @@ impl ProcessFault {
         match self {
             ProcessFault::Kill => names::KILL,
             ProcessFault::Restart => names::RESTART,
+            ProcessFault::PowerCut => names::POWER_CUT,
             ProcessFault::CrashLoop => names::CRASH_LOOP,
             ProcessFault::Pause => names::PAUSE,
             ProcessFault::Truncate(_) => names::TRUNCATE,
@@ -462,6 +467,7 @@ mod tests {
         for line in [
             "kill leader",
             "restart all",
+            "power-cut majority",
             "crash-loop follower",
             "move all",
             "replace one",

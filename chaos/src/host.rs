@@ -10,6 +10,7 @@
 
 pub(crate) mod bridge; // the kernel switches packets, iptables drops them
 pub(crate) mod clock; // wrong clocks, with libfaketime
+pub(crate) mod disk; // disks that are slow, stall or lose power
 pub(crate) mod fabric; // our own switch, which also delays and reorders packets
 pub(crate) mod link; // the policy and the counters of one link
 pub(crate) mod namespaces;
@@ -17,8 +18,6 @@ pub(crate) mod network; // hosts, their addresses, the links between them
 mod packet; // the parts of IP and TCP that a switch needs
 pub(crate) mod processes; // the processes on the hosts
 pub(crate) mod programs; // the programs that chaos runs, and where they are
-pub(crate) mod slow_disk; // slow syncs, with strace
 mod switch; // the thread that forwards packets
 mod transit; // packets in transit, and the faults of their links
 pub(crate) mod tun; // a network interface whose other end is a descriptor
-pub(crate) mod volume; // a disk with a bandwidth and slow reads

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::host::disk::image::Image;
+
 /// The name of the undo journal in a run's directory.
 pub(crate) const FILE: &str = "undo.jsonl";
 /// The environment variable that marks processes of a run.
@@ -27,6 +29,8 @@ pub(crate) enum Undo {
     MoveBack { from: PathBuf, to: PathBuf },
     /// Write the original bytes back into a damaged file.
     PutBack { file: PathBuf, offset: u64, bytes: Vec<u8> },
+    /// Move a node's data out of the image of its disk, after all other steps.
+    Unpack(Image),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -146,11 +150,15 @@ fn whole_lines(bytes: &[u8]) -> &[u8] {
 }
 
 impl Undo {
-    /// Performs this undo action if it restores files (`MoveBack` or `PutBack`), and does nothing
-    /// otherwise.
+    /// Returns whether this action restores files that a fault has changed.
+    pub(crate) fn restores_files(&self) -> bool {
+        matches!(self, Undo::MoveBack { .. } | Undo::PutBack { .. })
+    }
+
+    /// Performs this undo action if it restores files, and does nothing otherwise.
     pub(crate) fn files(&self) -> io::Result<()> {
         match self {
-            Undo::EndMarked(_) => Ok(()),
+            Undo::EndMarked(_) | Undo::Unpack(_) => Ok(()),
             Undo::MoveBack { from, to } => {
                 if !from.exists() {
                     return Ok(());

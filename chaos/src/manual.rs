@@ -24,7 +24,8 @@ use self::control::{Connection, Request};
 use crate::agent;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
-use crate::host::{processes, volume};
+use crate::host::disk::{calls, server};
+use crate::host::processes;
 
 pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
     match command {
@@ -42,15 +43,19 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
         Command::Internal(Internal::Hold) => processes::reap_orphans(),
         Command::Internal(Internal::Probe { name }) => doctor::probe(&name),
         Command::Internal(Internal::Supervise(args)) => supervise::supervise(args),
-        Command::Internal(Internal::OnDisk { disk, command }) => {
-            slow_disk_ended(volume::exec_on(&disk, &command))
+        Command::Internal(Internal::OnDisk { timing, command }) => {
+            disk_ended(calls::exec_on(&timing, &command))
         }
-        Command::Internal(Internal::ServeDisk { disk }) => slow_disk_ended(volume::serve(disk)),
+        Command::Internal(Internal::DelayCalls(timing)) => disk_ended(calls::serve(&timing)),
+        Command::Internal(Internal::ServeDisk { image, timing }) => {
+            disk_ended(server::serve(&image, &timing))
+        }
     }
 }
 
-fn slow_disk_ended(result: std::io::Result<()>) -> Result<Exit, Failure> {
-    result.map_err(|error| Exit::Io.with_message(format!("the slow disk has failed: {error}")))?;
+fn disk_ended(result: std::io::Result<()>) -> Result<Exit, Failure> {
+    result
+        .map_err(|error| Exit::Io.with_message(format!("an emulated disk has failed: {error}")))?;
     Ok(Exit::Passed)
 }
 

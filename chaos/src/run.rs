@@ -46,6 +46,7 @@ use crate::cluster::Cluster;
 use crate::cluster::deployed::Deployed;
 use crate::cluster::deployed::file::ClusterFile;
 use crate::cluster::local::Options;
+use crate::cluster::local::disks::DiskBackend;
 use crate::exit::{Exit, Failure};
 use crate::host::programs;
 use crate::interrupt::Interrupt;
@@ -218,6 +219,7 @@ struct Setup {
     other_kvnode: Option<PathBuf>,
     /// Whether a scheduled fault skews the clocks of kvraft's nodes.
     skews_clocks: bool,
+    disk_backend: DiskBackend,
 }
 
 impl Setup {
@@ -241,7 +243,17 @@ impl Setup {
             scenario::check_clocks(args)?;
         }
         let cluster_file = deployed.map(|deployed| deployed.file().path.clone());
-        Ok(Setup { scenario, seed, steps, cluster_file, kvnode, other_kvnode, skews_clocks })
+        let disk_backend = scenario.disk_backend(&steps)?;
+        Ok(Setup {
+            scenario,
+            seed,
+            steps,
+            cluster_file,
+            kvnode,
+            other_kvnode,
+            skews_clocks,
+            disk_backend,
+        })
     }
 
     /// Announces the run, and creates its directory with `run.json` and `plan.jsonl`.
@@ -267,6 +279,11 @@ impl Setup {
         )?;
         let mut title = vec![system.map_or("kvraft", |system| &system.name)];
         title.extend(scenario.scope.is_deployed.then_some("deployed"));
+        title.extend(match self.disk_backend {
+            DiskBackend::Direct => None,
+            DiskBackend::Calls => Some("with delayed system calls"),
+            DiskBackend::Devices(file_system) => Some(file_system.name()),
+        });
         title.extend(scenario.stale_reads.then_some("with stale reads"));
         title.extend(args.system.set.iter().map(String::as_str));
         let run = RunJson {
@@ -306,6 +323,7 @@ impl Setup {
             nodes: scenario.nodes,
             clients: scenario.clients.min(CLIENT_HOSTS_MAX),
             disk: scenario.disk.clone(),
+            disk_backend: self.disk_backend,
             run_args: scenario.node_args.clone(),
             short_logs: true,
             apply_traces: true,
@@ -354,6 +372,7 @@ fn command_line(args: &RunArgs, seed: u64) -> String {
             args.max_gap.map(|time| humantime::format_duration(time).to_string().replace(' ', "")),
         ),
         ("--disk", args.disk.clone()),
+        ("--file-system", args.file_system.map(|file_system| file_system.name().to_owned())),
         ("--other-kvnode", args.other_kvnode.as_ref().map(|path| path.display().to_string())),
         ("--seed", Some(seed.to_string())),
     ];

@@ -171,20 +171,21 @@ pub(crate) struct DeployedNode {
 }
 
 impl Deployment {
-    /// Returns the command that runs all processes of a node.
-    pub(crate) fn start(&self, node: usize) -> Command {
-        let mut command = self.shell(node);
+    /// Returns the command that runs all processes of a node, under the command `wrapper` if that
+    /// is not empty.
+    pub(crate) fn start(&self, node: usize, wrapper: &[String]) -> Command {
+        let mut command = self.shell(node, wrapper);
         command.args(["-c", START_ALL, "sh"]).args(self.system.start.iter().map(|it| &it.0));
         command
     }
 
     pub(crate) fn command(&self, script: &Script, node: usize) -> Command {
-        let mut command = self.shell(node);
+        let mut command = self.shell(node, &[]);
         command.args(["-ec", &script.0]);
         command
     }
 
-    fn shell(&self, node: usize) -> Command {
+    fn shell(&self, node: usize, wrapper: &[String]) -> Command {
         let DeployedNode { name, address } = &self.nodes[node];
         let port = self.system.port;
         let list = |item: &dyn Fn(&DeployedNode) -> String| {
@@ -195,8 +196,10 @@ impl Deployment {
             std::env::current_exe().unwrap_or_default().with_file_name("").into_os_string();
         path.push(":");
         path.push(std::env::var_os("PATH").unwrap_or_default());
-        let mut command = launcher::command("sh");
+        let mut words = wrapper.iter().map(String::as_str).chain(["sh"]);
+        let mut command = launcher::command(words.next().unwrap_or_default());
         command
+            .args(words)
             .env("PATH", path)
             .env("no_proxy", "*") // no proxy can be reached from these hosts
             .env("NO_PROXY", "*")

@@ -53,7 +53,8 @@ fn cluster_on_cloud_volumes() -> Cluster {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args.clear();
     for node in &mut cluster.nodes {
-        node.wrapper = [&chaos, "internal", "on-disk", "cloud", "--"].map(String::from).into();
+        node.wrapper =
+            [&chaos, "internal", "on-disk", "--speed=cloud", "--"].map(String::from).into();
     }
     cluster.start_all();
     cluster.wait_healthy();

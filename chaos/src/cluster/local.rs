@@ -5,6 +5,7 @@
 //! `local.network().hosts()[i].network.enter()`.
 
 mod damage; // damage that can be undone
+pub(crate) mod disks; // slow disks and power cuts
 mod faults; // what each fault does here, and how it is undone
 mod files; // damage to a node's files
 pub(crate) mod node; // one process
@@ -18,11 +19,13 @@ use std::time::{Duration, Instant};
 use cli::words::quote;
 use fastrand::Rng;
 
+use self::disks::{Disk, DiskBackend, PlannedDisk};
 use self::faults::Held;
 use self::node::Node;
 use super::health::{Contact, Job, Monitor, Runner};
 use super::lock::{self, Lock};
 use crate::exit::{Exit, Failure};
+use crate::host::disk::image::Entrance;
 use crate::host::network::{Backend, Network};
 use crate::host::processes::Processes;
 use crate::host::{namespaces, programs, tun};
@@ -42,6 +45,8 @@ pub(crate) struct Local {
     network: Network,
     processes: Processes,
     nodes: Vec<Node>,
+    /// The disk of each node.
+    disks: Vec<Disk>,
     /// The member list, in the format of `kvnode init --cluster`.
     members: String,
     monitor: Monitor,
@@ -114,7 +119,13 @@ impl Local {
             .map_err(io("write the pid file"))?;
 
         let backend = options.backend.unwrap_or_else(best_backend);
+        let entrance = if system.is_some() { Entrance::Mount } else { Entrance::Link };
+        let plan = |number| PlannedDisk::new(&format!("n{number}"), entrance, &options, &mark);
+        let planned: Result<Vec<PlannedDisk>, _> = (1..=options.nodes).map(plan).collect();
+        let planned = planned.map_err(io("prepare a disk"))?;
         namespaces::enter()?;
+        let disks = planned.into_iter().map(|disk| disk.create(options.nodes, &mut journal));
+        let disks: Vec<Disk> = disks.collect::<Result<_, _>>().map_err(io("create a disk"))?;
         let processes = Processes::begin(&mark)?;
         let network = Network::make(options.nodes, options.clients, backend, options.seed)?;
         let hosts = &network.hosts()[..options.nodes];
@@ -122,8 +133,8 @@ impl Local {
             launcher::Cluster::new(&kvnode, &options.dir, hosts.iter().map(Node::addresses));
         let mut nodes: Vec<Node> = nodes
             .into_iter()
-            .zip(hosts)
-            .map(|(node, host)| Node::new(node, host, &options, &mark))
+            .zip(hosts.iter().zip(&disks))
+            .map(|(node, (host, disk))| Node::new(node, host, disk, &options, &mark))
             .collect();
         if options.adjustable_clocks {
             nodes.iter_mut().try_for_each(|node| node.set_clock_offset(0))?;
@@ -147,6 +158,7 @@ impl Local {
             network,
             processes,
             nodes,
+            disks,
             members,
             monitor,
             held: Vec::new(),
@@ -205,9 +217,9 @@ impl Local {
         Ok(true)
     }
 
-    /// Sends SIGTERM to all nodes and waits for them. A node that does not exit is killed with the
-    /// pid namespace.
-    pub(super) fn stop(&mut self) {
+    /// Sends SIGTERM to all nodes and waits for them, and then closes their disks. A node that does
+    /// not exit is killed.
+    pub(super) fn stop(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             node.terminate();
         }
@@ -215,12 +227,23 @@ impl Local {
             node.wait_end();
         }
         let _ = std::fs::remove_file(self.options.dir.join(PID)); // a stale file is harmless
+        self.close_disks()
+            .map_err(|error| Exit::Io.with_message(format!("cannot close a disk: {error}")))
+    }
+
+    /// Kills what still runs on the nodes' hosts, and leaves their data in plain directories.
+    fn close_disks(&mut self) -> std::io::Result<()> {
+        self.disks.iter().try_for_each(Disk::heal)?;
+        for node in &self.nodes {
+            node.processes.kill();
+        }
+        self.disks.iter_mut().try_for_each(Disk::close)
     }
 
     /// Runs `kvnode init` for nodes without a data directory.
     fn init(&mut self) -> Result<(), Failure> {
         for at in 0..self.nodes.len() {
-            if !self.nodes[at].data_dir.exists() {
+            if !self.disks[at].has_data() {
                 let _ = std::fs::remove_file(self.options.dir.join(SETUP_DONE)); // if there is one
                 self.init_node(at)?;
             }
@@ -233,7 +256,15 @@ impl Local {
     }
 
     fn start_node(&mut self, at: usize) -> Result<(), Failure> {
+        // A power cut may have failed halfway, and a node must not trust a disk without power.
+        self.disks[at].restore_power(self.options.seed)?;
         self.nodes[at].start(&self.processes, &self.network.hosts()[at])
+    }
+}
+
+impl Drop for Local {
+    fn drop(&mut self) {
+        let _ = self.close_disks(); // otherwise the journal leaves it to `chaos clean`
     }
 }
 
@@ -259,6 +290,7 @@ pub(crate) struct Options {
     /// The speed of the nodes' disks, as `--disk` describes it. With `None` the disks are not
     /// slowed.
     pub(crate) disk: Option<String>,
+    pub(crate) disk_backend: DiskBackend,
     /// More arguments for `kvnode run`.
     pub(crate) run_args: Vec<String>,
     /// Whether every other node keeps only a short log, so that snapshots are taken and sent. This

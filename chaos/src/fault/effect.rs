@@ -44,7 +44,7 @@ pub(crate) struct Effect {
     /// The sum of the times that processes were stopped according to /proc.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) stopped_ms: u64,
-    /// Bytes of files that were cut off, changed or moved away.
+    /// Bytes of files that were cut off, changed or moved away, or that a power cut has lost.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) bytes_lost: u64,
     /// Bytes written until the disk was full.
@@ -53,7 +53,7 @@ pub(crate) struct Effect {
     /// The number of leadership transfers that changed the leader.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) transferred: u64,
-    /// Syncs that were delayed, according to strace.
+    /// Syncs that were delayed.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) syncs_delayed: u64,
     /// How far the skewed clocks were from the real time when the fault ended, summed over the

@@ -61,6 +61,9 @@ pub(crate) fn library() -> io::Result<PathBuf> {
 /// Fails if libfaketime is known not to work for this process.
 pub(crate) fn check_process(pid: i32) -> io::Result<()> {
     let program = PathBuf::from(format!("/proc/{pid}/exe"));
+    if fs::read_link(&program).ok() == std::env::current_exe().ok() {
+        return Ok(()); // it delays the node's system calls, and keeps the real clock
+    }
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
     if maps.contains("/libjemalloc") {
         // The two call each other at the start, and the program hangs.

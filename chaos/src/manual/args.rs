@@ -9,8 +9,9 @@ use clap::{Args, Subcommand};
 
 use crate::consent::Consent;
 use crate::duration::bounded_duration;
+use crate::host::disk::image::FileSystem;
+use crate::host::disk::timing::TimingArgs;
 use crate::host::network::{Backend, HOSTS_MAX};
-use crate::host::volume::Volume;
 use crate::system::SystemArgs;
 
 /// The subcommands for manual fault injection.
@@ -106,6 +107,10 @@ pub(crate) struct UpArgs {
     /// How to inject network faults [default: the best method that this host supports]
     #[arg(long, value_enum)]
     pub(crate) net: Option<Backend>,
+    /// Give every node a block device with this file system, which needs root [default: ext4 for
+    /// kvraft, if this machine supports it]
+    #[arg(long, value_name = "TYPE")]
+    pub(crate) file_system: Option<FileSystem>,
     /// The seed for choosing random targets and packets [default: random]
     #[arg(long)]
     pub(crate) seed: Option<u64>,
@@ -213,12 +218,19 @@ pub(crate) enum Internal {
     Supervise(UpArgs),
     /// Runs a command on a slow disk.
     OnDisk {
-        disk: String,
+        #[command(flatten)]
+        timing: TimingArgs,
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
     },
     /// Delays the calls of that command.
-    ServeDisk { disk: Volume },
+    DelayCalls(TimingArgs),
+    /// Serves a block device.
+    ServeDisk {
+        image: PathBuf,
+        #[command(flatten)]
+        timing: TimingArgs,
+    },
 }
 
 fn count(text: &str) -> Result<usize, String> {

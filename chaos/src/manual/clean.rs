@@ -18,6 +18,7 @@ use super::control::{Connection, Request, SOCKET};
 use crate::cluster::local::PID;
 use crate::cluster::lock;
 use crate::exit::{Exit, Failure};
+use crate::host::namespaces;
 use crate::journal::{self, Journal, MARK, Undo};
 
 /// How long a killed `chaos` may take to end: the kernel has to remove its interfaces.
@@ -66,17 +67,32 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
             }
         }
     }
+    // Damaged files may be on the nodes' disks.
+    let mut images = Vec::new();
+    for (id, undo) in &open {
+        if let Undo::Unpack(image) = undo {
+            if images.is_empty() {
+                namespaces::enter()?;
+            }
+            images.push((*id, image.open().map_err(cannot("mount a node's disk"))?));
+        }
+    }
     // Files are restored in order, because a name may have been used for another file since.
     for (id, undo) in &open {
         undo.files().map_err(cannot("restore files"))?;
         match undo {
             Undo::EndMarked(_) => {}
+            Undo::Unpack(_) => continue,
             Undo::MoveBack { to, .. } => writeln!(out, "restored {}", to.display())?,
             Undo::PutBack { file, .. } => {
                 writeln!(out, "restored the content of {}", file.display())?
             }
         }
         journal.end(*id).map_err(cannot("write the undo journal"))?;
+    }
+    for (id, image) in images {
+        image.unpack().map_err(cannot("move a node's data out of its disk"))?;
+        journal.end(id).map_err(cannot("write the undo journal"))?;
     }
     if had_cluster {
         for entry in std::fs::read_dir(dir).map_err(cannot("read the directory"))? {
@@ -90,10 +106,12 @@ pub(super) fn clean(args: &CleanArgs) -> Result<Exit, Failure> {
     Ok(Exit::Passed)
 }
 
-/// Returns whether `name` is a file that only a running cluster needs: the control socket, or the
-/// pid file of chaos or of a node.
+/// Returns whether `name` is a file that only a running cluster needs: the control socket, the pid
+/// file of chaos or of a node, or the file with the delay of a disk.
 fn is_runtime_file(name: &str) -> bool {
-    let node = name.strip_prefix('n').and_then(|rest| rest.strip_suffix(".pid"));
+    let node = name
+        .strip_prefix('n')
+        .and_then(|rest| rest.strip_suffix(".pid").or(rest.strip_suffix(".delay")));
     name == SOCKET
         || name == PID
         || node.is_some_and(|number| {
@@ -176,7 +194,7 @@ mod tests {
 
     #[test]
     fn only_the_control_socket_and_cluster_pid_files_count_as_runtime_files() {
-        for ours in ["control", "pid", "n1.pid", "n12.pid"] {
+        for ours in ["control", "pid", "n1.pid", "n12.pid", "n1.delay"] {
             assert!(is_runtime_file(ours), "{ours}");
         }
         for other in [

@@ -16,12 +16,14 @@ use crate::cluster::deployed::file::ClusterFile;
 use crate::exit::{Exit, Failure};
 use crate::host::bridge::Bridge;
 use crate::host::clock::{self, Clock, Gauge};
+use crate::host::disk::calls;
+use crate::host::disk::device::{self, PlannedDevice};
+use crate::host::disk::image::{Entrance, FileSystem, Image};
+use crate::host::disk::timing::TimingArgs;
 use crate::host::namespaces::{self, NetNs, Rights};
 use crate::host::processes::Processes;
 use crate::host::programs;
-use crate::host::slow_disk::SlowDisk;
 use crate::host::tun::Tun;
-use crate::host::volume;
 
 /// A feature of the host that `chaos doctor` tests, such as TUN devices.
 struct Probe {
@@ -44,9 +46,9 @@ const PROBES: [Probe; 10] = [
     },
     Probe { name: "iptables-statistic", lost: "loss without TUN devices", try_it: statistic },
     Probe { name: "tmpfs", lost: "disk-full", try_it: tmpfs },
-    Probe { name: "strace", lost: "slow-disk", try_it: strace },
+    Probe { name: "block-devices", lost: "power-cut", try_it: block_devices },
     Probe { name: "libfaketime", lost: "clock-skew", try_it: libfaketime },
-    Probe { name: "seccomp", lost: "--disk", try_it: seccomp },
+    Probe { name: "seccomp", lost: "slow-disk and --disk without block devices", try_it: seccomp },
 ];
 
 /// The result of testing one feature of the host.
@@ -141,7 +143,7 @@ fn program(kvnode: Option<&Path>) -> Result<String, String> {
 }
 
 fn seccomp() -> Result<String, String> {
-    volume::check_support().map_err(|error| error.to_string())?;
+    calls::check_support().map_err(|error| error.to_string())?;
     Ok("can delay calls to the disk".to_owned())
 }
 
@@ -240,14 +242,16 @@ fn tmpfs() -> Result<String, String> {
     Ok("small disks in memory, in a new mount namespace".to_owned())
 }
 
-fn strace() -> Result<String, String> {
+fn block_devices() -> Result<String, String> {
+    let file_system = FileSystem::default();
+    device::check_support(file_system)?;
+    let dir = tempfile::tempdir_in("/tmp").map_err(text)?;
+    let image = Image { home: dir.path().join("n1"), file_system, entrance: Entrance::Link };
+    let timing = TimingArgs { speed: None, delay: None };
+    let planned = PlannedDevice::new(image, &timing, "probe").map_err(text)?;
     enter()?;
-    let mut command = Command::new("cat");
-    command.stdin(Stdio::piped()).stdout(Stdio::null());
-    let child = launcher::spawn(command).map_err(text)?;
-    let delay = std::time::Duration::from_millis(1);
-    SlowDisk::attach(&[child.id().cast_signed()], delay, &std::env::temp_dir()).map_err(text)?;
-    Ok("delays the syncs of running processes".to_owned())
+    planned.create(1).and_then(device::Device::remove).map_err(text)?;
+    Ok("ext4 on a loop device that chaos serves through FUSE".to_owned())
 }
 
 fn libfaketime() -> Result<String, String> {

@@ -17,6 +17,7 @@ use super::control::{Request, SOCKET};
 use crate::cluster::Cluster;
 use crate::cluster::active::Until;
 use crate::cluster::local::Options;
+use crate::cluster::local::disks::DiskBackend;
 use crate::exit::{Exit, Failure, Reply};
 use crate::fault::Fault;
 use crate::process::Process;
@@ -63,6 +64,12 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
     };
     let with = args.with.map(find).transpose()?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
+    let disk_backend = match args.file_system {
+        Some(file_system) => DiskBackend::devices(file_system, "--file-system")?,
+        // On a block device, the files of another system would be hidden from the user's shell.
+        None if args.system.system.is_some() => DiskBackend::without_devices(),
+        None => DiskBackend::best(),
+    };
     let options = Options {
         kvnode: args.kvnode,
         other_kvnode: None,
@@ -70,6 +77,7 @@ fn start(args: UpArgs) -> Result<(Supervisor, UnixListener), Failure> {
         nodes: args.nodes,
         clients: args.clients,
         disk: None,
+        disk_backend,
         run_args: args.run_args,
         short_logs: false,
         apply_traces: false,

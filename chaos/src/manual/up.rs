@@ -73,6 +73,7 @@ impl UpArgs {
         ];
         words.extend(self.kvnode.iter().map(|path| flag("kvnode", path.as_os_str())));
         words.extend(self.net.map(|net| flag("net", net.to_string().as_ref())));
+        words.extend(self.file_system.map(|it| flag("file-system", it.name().as_ref())));
         words.extend(self.seed.map(|seed| number("seed", seed)));
         words.extend(self.with.map(|pid| number("with", u64::from(pid))));
         words.extend(self.system.system.iter().map(|path| flag("system", path.as_os_str())));

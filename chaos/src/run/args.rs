@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::clients::workload::Workload;
 use crate::consent::Consent;
+use crate::host::disk::image::FileSystem;
 use crate::system::SystemArgs;
 
 #[derive(Args, Default)]
@@ -51,6 +52,10 @@ pub(crate) struct RunArgs {
     /// sync=1ms,read=1ms,rate=125MiB,ops=3000, or some of these with other values
     #[arg(long, value_name = "SPEED")]
     pub(crate) disk: Option<String>,
+    /// Give every node a block device with this file system, which needs root [default: ext4, if
+    /// the run slows disks or cuts their power]
+    #[arg(long, value_name = "TYPE", conflicts_with = "cluster")]
+    pub(crate) file_system: Option<FileSystem>,
     /// See the checker at work: clients accept stale answers to their reads, but record them as
     /// current ones, so the run should end with a violation
     #[arg(long, conflicts_with = "system")]

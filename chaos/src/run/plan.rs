@@ -104,7 +104,7 @@ pub(crate) struct Kind {
 }
 
 /// All kinds of faults that can be drawn, in the order in which error messages list them.
-pub(crate) const KINDS: [Kind; 24] = [
+pub(crate) const KINDS: [Kind; 25] = [
     Kind {
         name: names::KILL,
         forms: &["kill leader", "kill leader", "kill follower", "kill minority", "kill all"],
@@ -174,6 +174,11 @@ pub(crate) const KINDS: [Kind; 24] = [
     Kind {
         name: names::SLOW_DISK,
         forms: &["slow-disk leader", "slow-disk majority 50ms"],
+        alone: true,
+    },
+    Kind {
+        name: names::POWER_CUT,
+        forms: &["power-cut leader", "power-cut majority", "power-cut all", "power-cut all"],
         alone: true,
     },
     // Only jumps are drawn, because under a fast clock leases may rightly expire early.

@@ -26,7 +26,7 @@ fn doctor_lists_each_facility_of_the_host_and_the_faults_that_need_it() {
         "iptables",
         "iptables-statistic",
         "tmpfs",
-        "strace",
+        "block-devices",
         "libfaketime",
         "seccomp",
         "kvnode",

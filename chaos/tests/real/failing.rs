@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -21,6 +21,12 @@ fn active_faults(up: &Up) -> Vec<Value> {
         .iter()
         .map(|fault| fault["fault"].clone())
         .collect()
+}
+
+/// Returns the path under which the node `name` knows its data directory.
+fn data_dir(up: &Up, name: &str) -> PathBuf {
+    let on_device = up.file(&format!("{name}.disk"));
+    if on_device.exists() { on_device.join(name) } else { up.file(name) }
 }
 
 /// Counts the processes that have this directory on their command line.
@@ -54,7 +60,7 @@ fn a_kill_stays_active_if_healing_cannot_restart_the_node() {
         return;
     }
     let up = Up::start(3);
-    assert_eq!(processes_of(&up.file("n1")), 1);
+    assert_eq!(processes_of(&data_dir(&up, "n1")), 1);
     up.inject("pause n3");
     up.inject("kill n1");
     std::fs::create_dir(up.file("n1.pid")).expect("a directory, where a file should be written");
@@ -62,7 +68,7 @@ fn a_kill_stays_active_if_healing_cannot_restart_the_node() {
     up.chaos(&["heal"]).expect_code(74).expect_output(&["n1: cannot write its pid file"]);
     assert_eq!(active_faults(&up), ["kill n1"]);
     assert_eq!(
-        (up.node("n1")["process"].clone(), processes_of(&up.file("n1"))),
+        (up.node("n1")["process"].clone(), processes_of(&data_dir(&up, "n1"))),
         (json!("down"), 0)
     );
     assert_eq!(up.node("n3")["process"], "running");
@@ -110,12 +116,16 @@ fn if_the_second_of_two_nodes_cannot_be_wiped_the_first_is_restored() {
     }
     let up = Up::start(3);
     up.kvcli(&["put", "city", "Turin"]).expect_code(0);
-    let in_the_way = up.file("n2.wiped-1").join("mine");
+    let aside = |name| {
+        let dir = std::fs::read_link(up.file(name)).unwrap_or_else(|_| up.file(name));
+        dir.with_extension("wiped-1")
+    };
+    let in_the_way = aside("n2").join("mine");
     std::fs::create_dir_all(&in_the_way).expect("a directory");
     up.chaos(&["inject", "wipe", "n1,n2"])
         .expect_code(74)
         .expect_output(&["n2: cannot move its directory"]);
-    assert!(!up.file("n1.wiped-1").exists() && in_the_way.exists());
+    assert!(!aside("n1").exists() && in_the_way.exists());
     assert_eq!(active_faults(&up), Vec::<Value>::new());
     up.wait_healthy();
     // Both have their data, so each can be part of a majority.
@@ -124,7 +134,7 @@ fn if_the_second_of_two_nodes_cannot_be_wiped_the_first_is_restored() {
     // A node that is named twice is wiped only once.
     up.heal();
     up.wait_healthy();
-    std::fs::remove_dir_all(up.file("n2.wiped-1")).expect("ours");
+    std::fs::remove_dir_all(aside("n2")).expect("ours");
     assert_eq!(up.inject("wipe n2,n2")["targets"], json!(["n2"]));
     up.heal();
     up.wait_healthy();

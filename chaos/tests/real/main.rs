@@ -5,6 +5,7 @@ mod applications; // faults of commands on client hosts
 mod cleanup; // nothing is left after a kill at any moment
 mod damage; // faults of processes and their files
 mod deployed; // clusters that chaos did not start
+mod disks; // block devices and power cuts
 mod docs; // the examples of the documentation
 mod doctor; // `chaos doctor`
 mod failing; // faults that cannot be injected, recorded or healed

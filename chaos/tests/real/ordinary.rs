@@ -108,6 +108,10 @@ fn an_unprivileged_user_can_start_a_cluster() {
         ordinary.run(&["heal"]).expect_code(0);
         ordinary.put(words[1]).expect_code(0);
     }
+    ordinary.run(&["inject", "slow-disk", "all", "10ms"]).expect_code(0);
+    ordinary.put("slowly").expect_code(0);
+    ordinary.run(&["heal"]).expect_code(0).expect_output(&["syncs_delayed"]);
+    ordinary.run(&["inject", "power-cut", "one"]).expect_code(5).expect_output(&["need root"]);
     ordinary.run(&["inject", "delay", "5ms"]).expect_code(5).expect_output(&["TUN"]);
     let status = json(&ordinary.run(&["status", "--json"]).expect_code(0));
     assert_eq!(status["backend"], "iptables");

@@ -511,7 +511,7 @@ fn invalid_scenarios_are_refused_before_anything_starts() {
 #[test]
 fn a_write_gap_caused_by_slow_disks_counts_against_max_gap() {
     let name = "a_write_gap_caused_by_slow_disks_counts_against_max_gap";
-    if lacks(name) || host::lacks("ptrace", name) {
+    if lacks(name) {
         return;
     }
     let dir = unique::directory();

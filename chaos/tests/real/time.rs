@@ -8,7 +8,7 @@ use crate::up::{Up, counter, lacks};
 #[test]
 fn a_write_waits_for_a_slow_disk_until_it_is_healed() {
     let name = "a_write_waits_for_a_slow_disk_until_it_is_healed";
-    if lacks(name) || host::lacks("ptrace", name) {
+    if lacks(name) {
         return;
     }
     let up = Up::start(1);

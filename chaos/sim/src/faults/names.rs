@@ -18,6 +18,7 @@ pub const REMOVE: &str = "remove";
 pub const RECOVER: &str = "recover";
 pub const TRANSFER: &str = "transfer";
 pub const SLOW_DISK: &str = "slow-disk";
+pub const POWER_CUT: &str = "power-cut";
 pub const CLOCK_SKEW: &str = "clock-skew";
 
 // Kinds of their own only for real nodes.
@@ -29,7 +30,6 @@ pub const TRUNCATE: &str = "truncate";
 pub const FLIP: &str = "flip";
 
 // Only for simulated nodes.
-pub const POWER_CUT: &str = "power-cut";
 pub const LATE_TICK: &str = "late-tick";
 pub const REFUSE: &str = "refuse";
 pub const DEGRADED_LINK: &str = "degraded-link";

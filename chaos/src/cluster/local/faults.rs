@@ -20,7 +20,6 @@ use crate::host::clock::{self, Clock, Gauge};
 use crate::host::link::{Counters, LinkChange, Policy};
 use crate::host::namespaces::Host;
 use crate::host::processes::HostProcesses;
-use crate::host::slow_disk::SlowDisk;
 use crate::process::Process;
 
 /// The range from which a crash loop draws each uptime and downtime of a node, in milliseconds.
@@ -98,7 +97,7 @@ impl Hosts for Local {
                 peer_addr: Some(node.peer_addr.clone()),
                 http_addr: node.http_addr.clone(),
                 log: Some(node.log_file.clone()),
-                data: Some(node.data_dir.clone()),
+                data: Some(self.options.dir.join(&node.name)),
             }
         };
         self.nodes.iter().zip(self.network.hosts()).map(state).collect()
@@ -193,7 +192,9 @@ impl Local {
                 effect.down_ms += ms(held.begun.elapsed()) * hosts.len() as u64
             }
             Affected::SlowDisks { nodes, .. } => {
-                effect.syncs_delayed = nodes.iter().map(|(_, disk)| disk.delayed()).sum()
+                for (at, before) in nodes {
+                    effect.syncs_delayed += self.disks[*at].delay()?.count()? - before;
+                }
             }
             Affected::Clocks { gauges, .. } => {
                 effect.skewed_ms = gauges.borrow_mut().iter_mut().filter_map(Gauge::error_ms).sum()
@@ -271,12 +272,9 @@ impl Local {
             Affected::Links { .. } | Affected::Loop { .. } | Affected::Clients { .. } => {}
             Affected::SlowDisks { nodes, delay } => {
                 for at in hosts {
-                    let disk = SlowDisk::attach(
-                        &self.nodes[*at].processes.pids(),
-                        *delay,
-                        &self.options.dir,
-                    );
-                    nodes.push((*at, disk.map_err(unsupported)?));
+                    let disk = self.disks[*at].delay()?;
+                    nodes.push((*at, disk.count()?));
+                    disk.set(*delay)?;
                 }
             }
             Affected::Clocks { nodes, skew, gauges } => {
@@ -298,6 +296,10 @@ impl Local {
             Affected::Down { nodes } if fault == ProcessFault::Recover => {
                 self.check_nodes_run(&Vec::from_iter(0..self.nodes.len()))?;
                 self.recover(hosts[0], nodes, done)?;
+            }
+            Affected::Down { nodes } if fault == ProcessFault::PowerCut => {
+                self.cut_power(hosts, done)?;
+                self.start_all(nodes, done)?;
             }
             Affected::Down { nodes } => {
                 done.killed = self.kill_all(hosts)?;
@@ -433,7 +435,10 @@ impl Local {
                     self.processes_on(at).signal(Signal::SIGCONT);
                 }
             }
-            Affected::SlowDisks { nodes, .. } => nodes.clear(),
+            Affected::SlowDisks { nodes, .. } => {
+                nodes.iter().try_for_each(|(at, _)| self.disks[*at].heal())?;
+                nodes.clear();
+            }
             Affected::Clocks { nodes, .. } => {
                 while let Some(at) = nodes.last() {
                     self.set_clock(*at, Skew::Offset { ms: 0 }, done)?;
@@ -490,6 +495,7 @@ fn affected_by(fault: ProcessFault, hosts: &[usize]) -> Affected {
     match fault {
         ProcessFault::Kill
         | ProcessFault::Restart
+        | ProcessFault::PowerCut
         | ProcessFault::Move
         | ProcessFault::Replace
         | ProcessFault::Recover => Affected::Down { nodes: hosts.to_vec() },
@@ -551,8 +557,9 @@ enum Affected {
         hosts: Vec<usize>,
         is_paused: bool,
     },
+    /// Nodes with a slow disk, each with the number of syncs that earlier faults had delayed.
     SlowDisks {
-        nodes: Vec<(usize, SlowDisk)>,
+        nodes: Vec<(usize, u64)>,
         delay: Duration,
     },
     Clocks {

@@ -134,6 +134,7 @@ impl Local {
             }
             ProcessFault::Kill
             | ProcessFault::Restart
+            | ProcessFault::PowerCut
             | ProcessFault::Move
             | ProcessFault::Replace
             | ProcessFault::Remove

@@ -12,6 +12,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use super::Options;
+use super::disks::Disk;
 use crate::cluster::health::Job;
 use crate::exit::{Exit, Failure};
 use crate::host::clock::{self, Clock};
@@ -85,6 +86,7 @@ impl Node {
     pub(super) fn new(
         mut node: launcher::Node,
         host: &Host,
+        disk: &Disk,
         options: &Options,
         mark: &str,
     ) -> Node {
@@ -94,8 +96,8 @@ impl Node {
             [] => RUN_ARGS.map(String::from).into(),
             given => given.to_vec(),
         };
-        node.wrapper =
-            options.disk.as_deref().map(crate::host::volume::wrapper).unwrap_or_default();
+        node.wrapper.clone_from(&disk.wrapper);
+        node.data_dir.clone_from(&disk.data_dir);
         let mut words = options.run_args.iter().flat_map(|arg| arg.split('='));
         let listen_http = words.find(|word| *word == "--listen-http").and_then(|_| words.next());
         let http_port = listen_http.and_then(|listen| listen.rsplit(':').next()?.parse().ok());
@@ -174,7 +176,7 @@ impl Node {
         let Some((deployment, number)) = &self.deployment else {
             return self.run_to_end(processes, host, self.init_command(members));
         };
-        std::fs::create_dir(&self.data_dir).map_err(self.cannot("create its directory"))?;
+        std::fs::create_dir_all(&self.data_dir).map_err(self.cannot("create its directory"))?;
         let Some(prepare) = &deployment.system.prepare else { return Ok(()) };
         let job = Job::start(processes, &host.network, deployment.command(prepare, *number))
             .map_err(self.cannot("prepare it"))?;
@@ -233,7 +235,7 @@ impl Node {
 
     fn start_command(&self) -> Command {
         if let Some((deployment, number)) = &self.deployment {
-            return deployment.start(*number);
+            return deployment.start(*number, &self.wrapper);
         }
         let mut command = self.run_command();
         // The network is private, so TLS is not needed. Older versions have no such option, and
@@ -278,6 +280,13 @@ impl Node {
                 .map_err(|errno| self.cannot("kill it")(errno.into()))?;
         }
         Ok(())
+    }
+
+    /// Sends SIGKILL to every process of the node without waiting for them. Call `kill` afterwards.
+    pub(super) fn send_kill(&self) {
+        // Stopped first: a shell must not see its children end.
+        self.processes.signal(Signal::SIGSTOP);
+        self.processes.signal(Signal::SIGKILL);
     }
 
     /// Kills the node with SIGKILL, and waits for it. Returns false if the process had already

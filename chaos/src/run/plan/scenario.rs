@@ -10,11 +10,15 @@ use sim::names;
 use super::sizes::MaxBytes;
 use crate::cluster::active::takes_majority;
 use crate::cluster::local::best_backend;
+use crate::cluster::local::disks::DiskBackend;
 use crate::cluster::{conditions, deployed};
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
 use crate::fault::target::Layout;
-use crate::host::{clock, programs, volume};
+use crate::host::disk::device;
+use crate::host::disk::image::FileSystem;
+use crate::host::disk::timing::Volume;
+use crate::host::{clock, programs};
 use crate::run::args::RunArgs;
 use crate::run::clients::workload::{SLOTS, Workload};
 use crate::run::plan::{self, Scope, Step};
@@ -88,6 +92,9 @@ pub(crate) struct Scenario {
     pub(crate) drawn: bool,
     /// The speed of every node's disk, as `--disk` describes it.
     pub(crate) disk: Option<String>,
+    /// The file system on the nodes' block devices, if one was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) file_system: Option<FileSystem>,
     /// More arguments for every `kvnode run`.
     pub(crate) node_args: Vec<String>,
 }
@@ -110,6 +117,7 @@ struct File {
     timeout: Option<String>,
     max_gap: Option<String>,
     disk: Option<String>,
+    file_system: Option<FileSystem>,
     faults: Option<Vec<String>>,
     #[serde(default)]
     fault: Vec<FileStep>,
@@ -228,6 +236,7 @@ impl Scenario {
             faults,
             fault: steps,
             disk: args.disk.clone().or(file.disk).map(checked_disk).transpose()?,
+            file_system: args.file_system.or(file.file_system),
             node_args: file.node_args.unwrap_or_default(),
             scope,
         };
@@ -253,6 +262,29 @@ impl Scenario {
         steps.extend(self.fault.clone());
         steps.sort_by_key(|step| step.at);
         steps
+    }
+
+    /// Returns how chaos must control the nodes' disks in a run with these faults.
+    ///
+    /// # Errors
+    ///
+    /// `Exit::Unsupported` if this host cannot do what the run needs.
+    pub(crate) fn disk_backend(&self, steps: &[Step]) -> Result<DiskBackend, Failure> {
+        let has = |kind| steps.iter().any(|step| step.fault.kind() == kind);
+        if has(names::POWER_CUT) || self.file_system.is_some() {
+            let file_system = self.file_system.unwrap_or_default();
+            let user = if has(names::POWER_CUT) { names::POWER_CUT } else { "--file-system" };
+            return DiskBackend::devices(file_system, user);
+        }
+        if !has(names::SLOW_DISK) && self.disk.is_none() {
+            return Ok(DiskBackend::Direct);
+        }
+        match DiskBackend::best() {
+            DiskBackend::Direct => Err(Exit::Unsupported.with_message(
+                "slow disks need root or seccomp's notifications: see `chaos doctor`",
+            )),
+            best => Ok(best),
+        }
     }
 
     /// Returns a scenario file with the same settings and these faults.
@@ -287,6 +319,7 @@ impl Scenario {
             drawn: self.drawn.then_some(true),
             fault: steps.iter().map(step).collect(),
             disk: self.disk.clone(),
+            file_system: self.file_system,
             node_args: Some(self.node_args.clone()),
         };
         toml::to_string(&file).expect("TOML can hold strings and small numbers")
@@ -297,6 +330,7 @@ impl Scenario {
     fn check_for_deployed(&self) -> Result<(), Failure> {
         for (name, is_set) in [
             ("disk", self.disk.is_some()),
+            ("file_system", self.file_system.is_some()),
             ("node_args", !self.node_args.is_empty()),
             ("max_bytes", self.max_bytes != MaxBytes::default()),
         ] {
@@ -319,9 +353,6 @@ impl Scenario {
                 "the workload {} works only with kvraft: use register, insert, cas or append",
                 self.workload.name()
             )));
-        }
-        if self.disk.is_some() {
-            return Err(Exit::Usage.with_message("disk works only with kvraft: use slow-disk"));
         }
         if !self.node_args.is_empty() {
             return Err(Exit::Usage.with_message("node_args are for kvnode: use --set instead"));
@@ -414,23 +445,19 @@ fn checked_nodes(nodes: usize) -> Result<usize, Failure> {
     Err(Exit::Usage.with_message(format!("{nodes} nodes: choose 1 to {NODES_MAX}")))
 }
 
-/// Returns the value of `--disk` unchanged, after checking its syntax and that this kernel can
-/// emulate a slow disk.
+/// Returns the value of `--disk` unchanged, after checking its syntax.
 fn checked_disk(disk: String) -> Result<String, Failure> {
-    disk.parse::<volume::Volume>()
-        .map_err(|why| Exit::Usage.with_message(format!("disk: {why}")))?;
-    volume::check_support().map_err(|error| {
-        Exit::Unsupported.with_message(format!("disk needs seccomp's notifications: {error}"))
-    })?;
+    disk.parse::<Volume>().map_err(|why| Exit::Usage.with_message(format!("disk: {why}")))?;
     Ok(disk)
 }
 
 /// Returns whether `--faults all` includes the fault `kind`. It must work with the system under
-/// test, and any tool that it needs (strace or libfaketime) must be installed.
+/// test, and this host must support it.
 fn is_in_all(kind: &str, args: &RunArgs, system: Option<&System>, scope: &Scope) -> bool {
     match kind {
         _ if scope.is_deployed => deployed::KINDS.contains(&kind),
-        names::SLOW_DISK => programs::tool("strace").is_some(),
+        names::SLOW_DISK => DiskBackend::best() != DiskBackend::Direct,
+        names::POWER_CUT => device::check_support(args.file_system.unwrap_or_default()).is_ok(),
         names::CLOCK_SKEW => system.is_none() && check_clocks(args).is_ok(),
         _ => system.is_none_or(|system| system.check_kind(kind).is_ok()),
     }
@@ -642,7 +669,7 @@ mod tests {
         with_message(
             "time = \"9s\"",
             &["--faults", &all],
-            "too short for 24 kinds of faults: use at least 13.8s",
+            "too short for 25 kinds of faults: use at least 14.25s",
         );
         with_message("max_gap = \"5\"", &[], "max_gap: 5: not a duration such as");
         with_message("max_gap = \"5s\"", &["--max-gap", "0s"], "max_gap is 0ns: use 1ms to");

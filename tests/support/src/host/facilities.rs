@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 28] = [
+const PACKAGES: [(&str, &str); 30] = [
     ("age", "age"),
     ("ansible-lint", "ansible-lint"),
     ("ansible-playbook", "ansible-core"),
@@ -22,6 +22,8 @@ const PACKAGES: [(&str, &str); 28] = [
     ("ip", "iproute2"),
     ("iptables", "iptables"),
     ("jq", "jq"),
+    ("mkfs.ext4", "e2fsprogs"),
+    ("mkfs.xfs", "xfsprogs"),
     ("nats-server", "nats-server"),
     ("nginx", "nginx-light"),
     ("node", "nodejs"),
@@ -73,6 +75,9 @@ fn probe(facility: &str) -> Option<&'static str> {
             succeeds(CONTAINERS),
         ),
         "curl" => ("curl", succeeds("curl --version")),
+        "disks" => {
+            ("root, FUSE, loop devices, mkfs.ext4, mkfs.xfs and a C compiler", succeeds(DISKS))
+        }
         "docker" => (
             "root, Docker Engine with Compose 2, iproute2, curl, overlayfs and control groups",
             succeeds(DOCKER),
@@ -130,6 +135,11 @@ fn probe(facility: &str) -> Option<&'static str> {
 /// in glibc 2.34.
 const STATIC: &str = "unshare --map-root-user --mount true
     echo 'int main() { closefrom(3); }' | cc -static -include unistd.h -x c -o /dev/null -";
+
+/// A script that probes for the block devices of `chaos`.
+const DISKS: &str = "test -w /dev/fuse; test -w /dev/loop-control; cc --version
+    grep '^[^ ]* /dev devtmpfs ' /proc/self/mounts; mkfs.ext4 -V; mkfs.xfs -V
+    grep -w xfs /proc/filesystems || modprobe xfs";
 
 /// A script that probes for Ansible in the system's Python, where every user can run it.
 const ANSIBLE: &str = "test -x /usr/bin/ansible-playbook; command -v ansible-lint
