@@ -528,7 +528,7 @@ mod tests {
         state.run(&Op::User(Grant { name: "bob", role: wire::Role::Read, prefix: b"" }));
         state.run(&Op::User(Remove { name: "ann" }));
         let lease = state.leases()[0].lease;
-        state.keyspace.leases.keep_open(lease, Some("bob"));
+        state.keyspace.leases.note_use(lease, Some("bob"));
         let loaded = load(&state.take(1 << 20, |_| {}), 100).unwrap();
         let bob = loaded.users.get("bob").unwrap();
         let start_of = |read| loaded.users.role_start(bob, KeyRange::of(&read));

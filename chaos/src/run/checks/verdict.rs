@@ -360,6 +360,7 @@ mod tests {
             faults: faults.iter().map(|name| (*name).to_owned()).collect(),
             fault: steps.to_vec(),
             disk: None,
+            file_system: None,
             node_args: Vec::new(),
         }
     }

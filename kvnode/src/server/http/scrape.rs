@@ -155,8 +155,7 @@ impl Server {
             );
         }
         let body = Cow::Owned(metrics.text().into_bytes());
-        let response = Response { status: "200 OK", fields: String::new(), body }
-            .with(&format!("Content-Type: {CONTENT_TYPE}"));
+        let response = Response::new("200 OK", body).with(&format!("Content-Type: {CONTENT_TYPE}"));
         match origin {
             Some(origin) => response
                 .with(&format!("Access-Control-Allow-Origin: {origin}"))
