@@ -527,7 +527,8 @@ mod tests {
         let start = state.keyspace.history.revision();
         state.run(&Op::User(Grant { name: "bob", role: wire::Role::Read, prefix: b"" }));
         state.run(&Op::User(Remove { name: "ann" }));
-        let lease = state.leases()[0].lease;
+        let lease = wire::LeaseId(u64::MAX.try_into().unwrap());
+        state.run(&Op::Lease(wire::LeaseOp::Import { lease, ttl_ms: 60_000 }));
         state.keyspace.leases.note_use(lease, Some("bob"));
         let loaded = load(&state.take(1 << 20, |_| {}), 100).unwrap();
         let bob = loaded.users.get("bob").unwrap();

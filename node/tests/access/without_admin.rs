@@ -162,6 +162,7 @@ fn a_user_that_has_removed_itself_keeps_its_certificate_only_if_it_adds_itself_a
         world.change(USER, READ_A);
         world.change(USER, UserOp::Remove { name: "user" });
         world.change(adder, UserOp::Add { name: "user" });
+        world.change(adder, UserOp::SetToken { name: "user", token: TOKEN });
         world.change(adder, UserOp::Grant { name: "user", role: Role::Admin, prefix: b"" });
         let reply = only(world.ask(USER, Request::Read(Query::get(b"a"))));
         let is_refused = is_denied(&reply) || matches!(reply, Reply::Refused { .. });
