@@ -244,6 +244,16 @@ impl Cluster {
         pin().or_else(|_| pin())
     }
 
+    /// Waits until a new cluster has raised its feature level as far as its nodes support.
+    pub(crate) fn wait_for_level(&self, limit: Duration) -> Result<(), Failure> {
+        self.monitor.await_for(limit, || {
+            let overview = self.monitor.overview()?;
+            let mut statuses = overview.rows.iter().filter_map(|row| row.status());
+            let is_raised = statuses.any(|status| status.level.level == status.level_max);
+            Ok(is_raised.then_some(()).ok_or(Exit::Late.with_message("the level does not rise")))
+        })
+    }
+
     /// Waits until all nodes are ready after the start. Then runs the one-time `setup` command of
     /// the system under test, if it has one that has not succeeded yet.
     ///

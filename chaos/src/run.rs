@@ -40,7 +40,7 @@ use self::observer::Observer;
 use self::plan::prefix::Prefix;
 pub(crate) use self::plan::scenario::scenarios;
 use self::plan::scenario::{CLIENT_HOSTS_MAX, Scenario};
-use self::plan::sizes::Sizes;
+use self::plan::sizes::{MaxBytes, Sizes};
 use self::plan::{Step, admission, scenario};
 use crate::cluster::Cluster;
 use crate::cluster::deployed::Deployed;
@@ -340,6 +340,9 @@ impl Setup {
         }
         if self.other_kvnode.is_some() {
             cluster.pin_level()?;
+        } else if scenario.max_bytes != MaxBytes::default() {
+            // A session from below level 7 would leave a fingerprint in every snapshot.
+            cluster.wait_for_level(CONVERGE_MAX)?;
         }
         Ok(cluster)
     }
