@@ -128,7 +128,11 @@ impl Users {
 
     /// Asks the cluster whose token this is. A wrong one costs no more than a read.
     pub(crate) async fn check(&self, peer: &Peer, token: AccessToken) -> Result<Arc<User>> {
-        self.name_of(peer, &token).await?;
+        let identity = self.own.identity(requests::who_is(token.hash())).await?;
+        if !identity.enforced {
+            return Err(Error::AuthNotEnabled);
+        }
+        name_of(peer, identity)?;
         if let Some(user) = self.find(peer, &token) {
             return Ok(user);
         }
@@ -146,17 +150,6 @@ impl Users {
         let user = User::new(gateway, settings.clone(), gateway.connect(settings)?, &self.memory);
         known.insert(hash, KnownUser { user: user.clone(), used: Instant::now() });
         Ok(user)
-    }
-
-    async fn name_of(&self, peer: &Peer, token: &AccessToken) -> Result<String> {
-        match self.own.identity(requests::who_is(token.hash())).await? {
-            Identity { enforced: false, .. } => Err(Error::AuthNotEnabled),
-            _ if !peer.is_private() => Err(Error::invalid(
-                "a token came without TLS, so others may know it now. Start the gateway with \
-                 --tls, and make a new one: kvcli user token NAME",
-            )),
-            Identity { user, .. } => Ok(user.ok_or(Error::InvalidToken)?.name),
-        }
     }
 
     /// Forgets the tokens that the cluster revokes, and ends their streams.
@@ -197,7 +190,14 @@ impl Users {
         peer: &Peer,
         AuthenticateRequest { name, password: token }: AuthenticateRequest,
     ) -> Result<AuthenticateResponse> {
-        match self.name_of(peer, &AccessToken(token.clone())).await {
+        let identity =
+            self.own.identity(requests::who_is(AccessToken(token.clone()).hash())).await?;
+        // A client that is told this sends no token from then on, and so would escape its first role.
+        let is_known = identity.user.as_ref().is_some_and(|user| user.name == name);
+        if !(identity.enforced || is_known && peer.is_private()) {
+            return Err(Error::AuthNotEnabled);
+        }
+        match name_of(peer, identity) {
             Ok(owner) if owner == name => {
                 let gateway = &self.own.gateway;
                 Ok(AuthenticateResponse { header: gateway.header(gateway.revision()), token })
@@ -206,6 +206,17 @@ impl Users {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Returns the name of the user whose token a client has shown.
+fn name_of(peer: &Peer, identity: Identity) -> Result<String> {
+    if !peer.is_private() {
+        return Err(Error::invalid(
+            "a token came without TLS, so others may know it now. Start the gateway with --tls, \
+             and make a new one: kvcli user token NAME",
+        ));
+    }
+    Ok(identity.user.ok_or(Error::InvalidToken)?.name)
 }
 
 impl Peer {

@@ -114,7 +114,7 @@ fn a_new_role_is_enforced_without_an_admin_and_works_from_the_current_revision()
 fn a_watch_whose_token_was_ignored_ends_when_the_first_role_is_granted() {
     let (cluster, gateway) = start("");
     run(&cluster, "kvcli user add app; kvcli user token app app.token");
-    let app = gateway.with(&format!("Token: {}", token(&cluster, "app")));
+    let app = log_in(&gateway, "app", &token(&cluster, "app")).unwrap();
     let mut stream = app.watch(json!({"key": "secret"}));
     run(&cluster, "kvcli user grant app read app/");
     assert_eq!(stream.next().unwrap_err(), INVALID);
