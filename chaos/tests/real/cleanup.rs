@@ -281,7 +281,7 @@ fn a_cluster_stops_when_the_process_it_is_tied_to_exits() {
         .arg(format!("--kvnode={}", programs::kvnode().display()))
         .arg(format!("--with={}", sleeper.id()));
     CommandOutput::run(command, b"").expect_code(0);
-    assert_eq!(processes(dir.path()).len(), 3, "a supervisor, the holder, a node");
+    assert_eq!(processes(dir.path()).len(), 4, "a supervisor, the holder, a node, its disk");
     sleeper.kill().and_then(|()| sleeper.wait()).expect("it ends");
     wait_until("all of it has ended", WAIT_MAX, || processes(dir.path()).is_empty());
     assert!(!dir.path().join("control").exists());

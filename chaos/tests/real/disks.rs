@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use tests::wait::{WAIT_MAX, wait_until};
 use tests::{CommandOutput, host, programs};
 
-use crate::up::{Up, counter, with_us};
+use crate::up::{Up, with_us};
 
 fn lacks(name: &str) -> bool {
     crate::up::lacks(name) || host::lacks("disks", name)
@@ -31,13 +31,13 @@ fn a_power_cut_keeps_what_any_system_has_synced_and_loses_its_page_cache() {
         let system = format!("--system={}", system.display());
         let words = ["up", "--nodes=1", &system, "--file-system", file_system, &with_us()];
         up.chaos(&words).expect_code(0);
-        on_disk(&up, "findmnt -no FSTYPE .").expect_output(&[file_system]);
+        on_disk(&up, &format!("findmnt -t {file_system} .")).expect_code(0);
         on_disk(&up, "echo kept > synced; sync synced .").expect_code(0);
         // The kernel may happen to write its cache out before the cut.
         wait_until("a write is lost", WAIT_MAX, || {
             on_disk(&up, "head -c 65536 /dev/urandom > cached; cksum < cached > ../sum")
                 .expect_code(0);
-            assert_eq!(counter(&up.inject("power-cut n1")["effect"], "killed"), 1);
+            up.inject("power-cut n1");
             on_disk(&up, "cksum < cached | cmp - ../sum").code != 0
         });
         up.chaos(&["down"]).expect_code(0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tests::{CommandOutput, host, programs};
 
-use crate::up::{json, with_us};
+use crate::up::{counter, json, with_us};
 
 /// Runs the programs as an ordinary user, from a directory that every user can read.
 struct UnprivilegedUser {
@@ -110,7 +110,8 @@ fn an_unprivileged_user_can_start_a_cluster() {
     }
     ordinary.run(&["inject", "slow-disk", "all", "10ms"]).expect_code(0);
     ordinary.put("slowly").expect_code(0);
-    ordinary.run(&["heal"]).expect_code(0).expect_output(&["syncs_delayed"]);
+    let healed = json(&ordinary.run(&["heal", "--json"]).expect_code(0));
+    assert!(counter(&healed["effect"], "syncs_delayed") > 0, "{healed}");
     ordinary.run(&["inject", "power-cut", "one"]).expect_code(5).expect_output(&["need root"]);
     ordinary.run(&["inject", "delay", "5ms"]).expect_code(5).expect_output(&["TUN"]);
     let status = json(&ordinary.run(&["status", "--json"]).expect_code(0));
