@@ -392,7 +392,7 @@ impl Execution {
         let is_complete = is_healthy
             && final_ops.iter().any(|op| !op.call.is_read())
             && found.all[earlier..].iter().all(|finding| finding.exit == Exit::Violation);
-        restart.cover(is_complete, &mut self.coverage);
+        restart.cover(is_complete, &self.happened, &mut self.coverage);
         let why = match () {
             () if options.programs.is_some() => ": chaos can only compare kvraft's nodes",
             () if is_complete => "",

@@ -528,6 +528,18 @@ fn a_write_gap_caused_by_slow_disks_counts_against_max_gap() {
 }
 
 #[test]
+fn a_run_with_power_cuts_passes_and_reports_them_as_checked() {
+    let name = "a_run_with_power_cuts_passes_and_reports_them_as_checked";
+    if lacks(name) || host::lacks("disks", name) {
+        return;
+    }
+    let dir = unique::directory();
+    expect_pass(dir.path(), &["--nodes=3", "--time=6s", "--rate=300", "--faults=power-cut"]);
+    let report = std::fs::read_to_string(dir.path().join("latest/report.html")).expect("a page");
+    assert!(report.contains("survive the power cuts of this run"));
+}
+
+#[test]
 #[ignore = "full tier"]
 fn the_disk_option_delays_writes_and_is_saved_for_a_replay() {
     if lacks("the_disk_option_delays_writes_and_is_saved_for_a_replay") {

@@ -84,8 +84,14 @@ impl Restart {
     }
 
     /// Adds durability to the report's lists of checked and unchecked properties. `is_complete`
-    /// says whether the checks at the end of the run could all be made.
-    pub(in crate::run) fn cover(self, is_complete: bool, coverage: &mut Coverage) {
+    /// says whether the checks at the end of the run could all be made, and `happened` has the
+    /// faults that were injected.
+    pub(in crate::run) fn cover(
+        self,
+        is_complete: bool,
+        happened: &[Step],
+        coverage: &mut Coverage,
+    ) {
         let why = if is_complete { "" } else { INCOMPLETE };
         let survive = "whether acknowledged writes survive";
         let of_all = format!("{survive} a kill and restart of all nodes");
@@ -100,9 +106,13 @@ impl Restart {
                 coverage.add_not_checked(format!("{of_all}: chaos has restarted none"))
             }
         }
-        coverage.add_not_checked(format!(
-            "{survive} a power failure: a kill does not lose unsynced data"
-        ));
+        if happened.iter().any(|step| step.fault.kind() == sim::names::POWER_CUT) {
+            coverage.add(is_complete, format!("{survive} the power cuts of this run{why}"));
+        } else {
+            coverage.add_not_checked(format!(
+                "{survive} a power failure: a kill does not lose unsynced data"
+            ));
+        }
     }
 }
 
