@@ -192,7 +192,7 @@ impl Users {
     ) -> Result<AuthenticateResponse> {
         let identity =
             self.own.identity(requests::who_is(AccessToken(token.clone()).hash())).await?;
-        // A client that is told this sends no token from then on, and so would escape its first role.
+        // After this error a client sends no token, and so would escape its first role.
         let is_known = identity.user.as_ref().is_some_and(|user| user.name == name);
         if !(identity.enforced || is_known && peer.is_private()) {
             return Err(Error::AuthNotEnabled);

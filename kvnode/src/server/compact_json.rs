@@ -1,8 +1,8 @@
 //! JSON whose control characters are not escaped until it is sent.
 //!
 //! An escape such as `\u0001` has six bytes, so the JSON of one reply could take a fifth of a small
-//! node's memory. In compact JSON, each such escape is the one byte that it stands for. JSON and the
-//! head of a response have no other use for those bytes.
+//! node's memory. In compact JSON, each such escape is the one byte that it stands for. JSON and
+//! the head of a response have no other use for those bytes.
 
 use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter, Serializer};
