@@ -325,15 +325,22 @@ fn an_empty_output_buffer_counts_until_it_is_freed_for_other_clients() {
 
 #[test]
 fn a_full_node_refuses_a_new_client_instead_of_closing_the_connection_of_a_lease_holder() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = server(dir.path());
-    let _holder = greeted_client(&mut server);
-    let (key, _) = server.network.iter().next().unwrap();
-    let renewed = wire::Written { position: raft::Index(9), outcome: wire::WriteOutcome::Done };
-    node::Outbox::reply(&mut server.network, network::client_id(key), 1, &Reply::Written(renewed));
-    server.network.flush_all();
-    server.clients_max = 1;
-    let _newest = TcpStream::connect(server.listeners[CLIENT_LISTENER.0].address).unwrap();
-    full_turns_until(&mut server, |server| server.refused_count > 0);
-    assert!(server.network.get(key).is_some());
+    use wire::WriteOutcome::{Done, Stored};
+    for (outcome, is_kept) in [(Done, true), (Stored { version: 9 }, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut server = server(dir.path());
+        let _oldest = greeted_client(&mut server);
+        let (key, _) = server.network.iter().next().unwrap();
+        let written = Reply::Written(wire::Written { position: raft::Index(9), outcome });
+        node::Outbox::reply(&mut server.network, network::client_id(key), 1, &written);
+        server.network.flush_all();
+        // A connection that is not idle would be kept anyway.
+        full_turns_until(&mut server, |server| {
+            server.network.get(key).unwrap().idle_since().is_some()
+        });
+        server.clients_max = 1;
+        let _newest = TcpStream::connect(server.listeners[CLIENT_LISTENER.0].address).unwrap();
+        full_turns_until(&mut server, |server| server.refused_count > 0);
+        assert_eq!(server.network.get(key).is_some(), is_kept);
+    }
 }
