@@ -226,12 +226,29 @@ fn times_from_before_the_correction_of_a_slow_clock_are_refused() {
 }
 
 #[test]
-fn a_read_by_time_is_refused_in_the_very_turn_in_which_the_clock_jumps_forward() {
-    let mut cluster = cluster_of(1);
+fn a_read_by_age_is_right_or_refused_while_a_jump_is_being_logged() {
+    let mut cluster = cluster();
     put_and_wait(&mut cluster, "oops");
-    // The read arrives while the note of the jump waits for the paused node's next turn.
-    cluster.pause(0, 500);
-    cluster.set_wall_offset_ms(0, RIGHT_MS + DAY_MS);
+    let clerk = cluster.clerk();
+    cluster.done(clerk, Op::put(b"other", b"").into());
+    // The followers' disks delay the commit of the leader's notes, while the leader answers reads.
+    let leader = cluster.leader().unwrap();
+    for node in 0..cluster.size() {
+        cluster.set_wall_offset_ms(node, RIGHT_MS + DAY_MS);
+        if node != leader {
+            cluster.set_sync_ms(node, 100);
+        }
+    }
+    let until_ms = cluster.now_ms() + 1_500;
+    while cluster.now_ms() < until_ms {
+        let read = Query::range(RangeRead::key("k").at(At::AgeMs(6_000)), true);
+        match cluster.submit_and_wait(clerk, clerk::internal::Request::Read(read), 5_000) {
+            Ok(Reply::Range(page)) => assert_eq!(page.records[0].value, b"first"),
+            Err(ClerkError::Rejected { reason: RejectedReason::UnreliableTime }) => {}
+            other => panic!("{other:?}"),
+        }
+        cluster.run_for_ms(5);
+    }
     assert_stale_read_is_refused(&mut cluster);
 }
 
