@@ -40,23 +40,6 @@ install_kubernetes() {
     unpack_from_trixie docker-registry
 }
 
-# Debian's Rust with its standard library for arm64, for machines where rustup cannot add that
-# target. It is only unpacked, because its packages would replace the system's Rust.
-install_rust-arm64() {
-    local package library llvm options=(-o APT::Architectures::=arm64
-        -o Dir::State::Lists="$PWD/lists" -o Dir::Cache="$PWD")
-    mkdir -p lists/partial
-    apt-get -qq "${options[@]}" update
-    library=$(apt-cache "${options[@]}" depends libstd-rust-web-dev | sed -n 's/ *Depends: //p')
-    llvm=$(apt-cache "${options[@]}" depends "$library" | sed -n 's/ *Depends: libllvm/libllvm/p')
-    apt-get -qq "${options[@]}" download rustc-web libstd-rust-web-dev{,:arm64} "$library" "$llvm"
-    for package in *.deb; do dpkg -x "$package" .; done
-    rm -r lists ./*.deb
-    printf '%s\n' '#!/bin/sh' 'usr=$(dirname "$0")/usr' \
-        'LD_LIBRARY_PATH=$usr/lib/x86_64-linux-gnu exec "$usr/bin/rustc" "$@"' > rustc
-    chmod +x rustc
-}
-
 install_conda() {
     micromamba create --quiet --yes --prefix "$PWD/usr" --channel conda-forge \
         kubernetes-server=1.34 kubernetes-client=1.34 traefik

@@ -1,12 +1,12 @@
 //! The processor architectures that kvraft can be built for, and the tools for cross-compiling.
 
 use std::io::Read as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{root, shell, target_dir};
+use crate::shell;
 
 /// A processor architecture, under the name that Rust and `uname -m` have for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,10 +17,6 @@ pub(crate) const ARM64: Architecture = Architecture("aarch64");
 pub(crate) const X86_64: Architecture = Architecture("x86_64");
 /// The architectures for which a release has packages. Any other can only be built natively.
 pub(crate) const RELEASED: [Architecture; 2] = [ARM64, X86_64];
-
-/// The name of Debian's Rust toolchain for arm64 in `tests/judges/install.sh`, and of the directory
-/// into which that script unpacks it.
-const DEBIANS_RUST: &str = "rust-arm64";
 
 impl Architecture {
     /// Returns the architecture of a Rust target triple. Fails unless it is the GNU/Linux triple of
@@ -78,17 +74,12 @@ impl Architecture {
         }
     }
 
-    /// Returns a `rustc` that has the standard library for this architecture: the default one, or
-    /// else the one that [`Architecture::install_tools`] has unpacked. `None` if neither has it.
-    pub(crate) fn rustc(self) -> Option<String> {
-        let usual = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
-        let unpacked = judges_dir().join(DEBIANS_RUST).join("rustc").display().to_string();
-        [usual, unpacked].into_iter().find(|rustc| {
-            // rustc prints this directory even if the target is not installed.
-            shell::output(rustc, &["--print=target-libdir", "--target", &self.target()])
-                .and_then(|dir| std::fs::read_dir(dir.trim()).ok()?.next())
-                .is_some()
-        })
+    /// Returns whether `rustc` has the standard library for this architecture.
+    fn has_standard_library(self) -> bool {
+        // rustc prints this directory even if the target is not installed.
+        shell::output("rustc", &["--print=target-libdir", "--target", &self.target()])
+            .and_then(|dir| std::fs::read_dir(dir.trim()).ok()?.next())
+            .is_some()
     }
 
     /// Returns the Debian packages that this machine lacks to link, strip and run programs of this
@@ -117,7 +108,7 @@ impl Architecture {
     /// `must_build`, to compile them. The error lists the commands that install the missing tools.
     pub(crate) fn check_tools(self, must_build: bool) -> Result<()> {
         let mut commands = Vec::new();
-        if must_build && self.rustc().is_none() {
+        if must_build && !self.has_standard_library() {
             commands.push(format!("`rustup target add {}`", self.target()));
         }
         let packages = self.missing_packages();
@@ -137,16 +128,10 @@ impl Architecture {
     /// packages needs root and `apt-get`.
     pub(crate) fn install_tools(self) -> Result<()> {
         shell::install(self.missing_packages().iter().map(String::as_str))?;
-        if self.rustc().is_some() {
+        if self.has_standard_library() {
             return Ok(());
         }
-        let added = shell::run(Command::new("rustup").args(["target", "add", &self.target()]));
-        if added.is_ok() || self != ARM64 {
-            return added;
-        }
-        println!("rustup cannot add the target, so Debian's Rust will build for it");
-        let mut script = Command::new(root().join("tests/judges/install.sh"));
-        shell::run(script.arg(judges_dir()).arg(DEBIANS_RUST))
+        shell::run(Command::new("rustup").args(["target", "add", &self.target()]))
     }
 
     /// Checks that the ELF file `program` is for this architecture. Fails if it is unreadable or
@@ -172,10 +157,6 @@ impl Architecture {
         }
         Ok(())
     }
-}
-
-fn judges_dir() -> PathBuf {
-    target_dir().join("compat")
 }
 
 #[cfg(test)]

@@ -60,7 +60,6 @@ fn build(architecture: Architecture) -> Result<PathBuf> {
     if architecture != NATIVE {
         let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
         build.env(linker, architecture.tool("gcc"));
-        build.envs(architecture.rustc().map(|rustc| ("RUSTC", rustc)));
     }
     build.args(["build", "--locked", "--profile", "dist", "--target", &target]).arg("--bins");
     shell::run(build.env("RUSTFLAGS", STATIC))?;
@@ -202,18 +201,11 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
 /// Writes to `doc` the licences of everything that is linked statically: crates, Rust's standard
 /// library and the C library. It adds the licence of the public CAs.
 fn collect_licences(architecture: Architecture, doc: &Path) -> Result<()> {
-    let rustc = architecture.rustc().unwrap_or_else(|| "rustc".to_owned());
-    let sysroot = shell::output(&rustc, &["--print=sysroot"]).context("cannot run rustc")?;
-    let of_rustup = format!("{}/share/doc/rust/COPYRIGHT-library.html", sysroot.trim());
-    let of_debian = format!("{}/share/doc/libstd-rust-web-dev/copyright", sysroot.trim());
-    let rust = if Path::new(&of_debian).exists() {
-        (of_debian.as_str(), "LICENSES-RUST")
-    } else {
-        (of_rustup.as_str(), "LICENSES-RUST.html")
-    };
+    let sysroot = shell::output("rustc", &["--print=sysroot"]).context("cannot run rustc")?;
+    let rust = format!("{}/share/doc/rust/COPYRIGHT-library.html", sysroot.trim());
     let glibc = format!("/usr/share/doc/{}/copyright", architecture.c_library_package());
     for (from, name) in [
-        rust,
+        (rust.as_str(), "LICENSES-RUST.html"),
         (glibc.as_str(), "LICENSES-GLIBC"),
         ("/usr/share/common-licenses/LGPL-2.1", "LICENSES-GLIBC-LGPL"),
         ("/usr/share/doc/ca-certificates/copyright", "LICENSES-CA-CERTIFICATES"),

@@ -193,7 +193,7 @@ fn unpack_arm64() -> Result<PathBuf> {
         tar --extract --strip-components=1 --file "$0"
         for deb in *.deb; do test "$(dpkg-deb --field "$deb" Architecture)" = arm64; done
         ls share/man/man1/kvnode-run.1 share/bash-completion/completions/kvcli.bash
-        ls share/doc/kvraft/LICENSES-GLIBC share/doc/kvraft/LICENSES-RUST*
+        ls share/doc/kvraft/LICENSES-GLIBC share/doc/kvraft/LICENSES-RUST.html
         if aarch64-linux-gnu-readelf --sections bin/* | grep debug_info; then exit 1; fi"#;
     let mut sh = Command::new("sh");
     shell::run(sh.args(["-ec", script, &dist::tarball_name(ARM64)]).current_dir(&dir))?;
