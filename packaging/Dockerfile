@@ -1,6 +1,6 @@
 # Compiles kvraft, and makes an image without a shell or libraries. See docs/operate/containers.md.
 # release.Dockerfile makes the same image from a release's tarball, without a compiler.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 COPY . /src
 WORKDIR /src
 RUN cargo xtask dist /dist && \

@@ -36,7 +36,7 @@ jobs:
           docker run --rm --init --privileged --tmpfs /dev/shm:exec,size=4g \
             --volume "$PWD:/src" --workdir /src \
             --volume "$(command -v cargo-deny):/usr/local/bin/cargo-deny:ro" \
-            rust:1.95-bookworm sh -ec '
+            rust:1.100-bookworm sh -ec '
               git config --global safe.directory /src
               rustup component add clippy rustfmt
               .ci/run'

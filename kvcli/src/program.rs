@@ -70,7 +70,7 @@ mod tests {
     fn a_panic_exits_with_code_70_and_is_reported_as_a_bug() {
         const CHILD: &str = "KVCLI_TEST_PANICS";
         if std::env::var_os(CHILD).is_some() {
-            super::PROGRAM.run(|| panic!("as this test wants it"));
+            _ = super::PROGRAM.run(|| panic!("as this test wants it"));
         }
         let mut again = Command::new(std::env::current_exe().unwrap());
         again

@@ -64,7 +64,7 @@ impl<K: Ord, V: Ord + Clone> MaxTree<K, V> {
         descending: bool,
     ) -> impl Iterator<Item = &K> {
         let mut next = self;
-        let mut above = SmallVec::<[&Node<K, V>; 16]>::new();
+        let mut above = SmallVec::<&Node<K, V>, 16>::new();
         std::iter::from_fn(move || {
             loop {
                 while let Some(node) = next.0.as_ref().filter(|node| is_high(&node.greatest)) {

@@ -213,16 +213,16 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     node.drive();
     let full = Reply::Busy { reason: BusyReason::Full };
     assert_eq!(
-        node.replies.sent.drain(..).collect::<Vec<_>>(),
+        std::mem::take(&mut node.replies.sent),
         (1003..1008).map(|number| (number, full.clone())).collect::<Vec<_>>()
     );
     disk.hold_syncs(false);
     disk.finish_sync();
     assert_eq!(node.answered(), [1000, 1001, 1002]);
     node.put(1008, &value);
-    assert_eq!(node.replies.sent.drain(..).collect::<Vec<_>>(), []);
+    assert_eq!(std::mem::take(&mut node.replies.sent), []);
     node.drive();
-    assert_eq!(node.replies.sent.drain(..).collect::<Vec<_>>(), [(1008, full)]);
+    assert_eq!(std::mem::take(&mut node.replies.sent), [(1008, full)]);
     assert!(node.node.status().data_bytes <= 1 << 20);
 }
 

@@ -79,9 +79,10 @@ fn given_or_built(args: &[&str]) -> PathBuf {
 
 /// Builds programs with the Cargo profile of the running test, and returns their directory.
 fn build(args: &[&str]) -> PathBuf {
-    // A test program lies in TARGET/PROFILE/deps, an example in TARGET/PROFILE/examples.
+    // A test program lies below TARGET/PROFILE/build, an example in TARGET/PROFILE/examples.
     let us = std::env::current_exe().expect("our own path");
-    let dir = us.ancestors().nth(2).expect("a directory");
+    let kind = us.ancestors().find(|dir| dir.ends_with("build") || dir.ends_with("examples"));
+    let dir = kind.and_then(Path::parent).expect("Cargo has built this program");
     let profile = dir.file_name().filter(|name| *name != "debug").unwrap_or("dev".as_ref());
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Cargo has set these for this test. The build script of `ring` depends on them, so all that

@@ -247,7 +247,7 @@ fn any_fields_with_valid_checksums_are_opened_or_refused_without_a_panic() {
     for _ in 0..4000 {
         let batches: Vec<_> = (0..rng.usize(1..4))
             .map(|_| {
-                let voted_for = Some(NodeId(rng.u64(1..3))).filter(|_| rng.bool());
+                let voted_for = rng.bool().then(|| NodeId(rng.u64(1..3)));
                 let fields = BatchFields {
                     kind: if rng.u8(..8) == 0 { BatchKind::Base } else { BatchKind::Entries },
                     first_index: Index(number(&mut rng)),

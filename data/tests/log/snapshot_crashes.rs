@@ -431,7 +431,7 @@ fn random_act(
                 node.store.abort_incoming()?;
                 node.incoming = None;
             }
-            _ => disk.set_space(Some(disk.used() + rng.u64(..80_000)).filter(|_| rng.bool())),
+            _ => disk.set_space(rng.bool().then(|| disk.used() + rng.u64(..80_000))),
         },
         _ if !pending && !node.store.no_space() => {
             let HardState { term, .. } = node.model().hard_state;

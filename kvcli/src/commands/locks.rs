@@ -50,8 +50,8 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
         .stored_key(name)
         .map_err(|reason| request_failure(ClerkError::Rejected { reason }))?;
     // Under `nohup` it is meant to outlive its parent.
-    let parent = Some(Pid::parent())
-        .filter(|_| args.command.is_empty() && terminating_signals().contains(&Signal::SIGHUP));
+    let parent = (args.command.is_empty() && terminating_signals().contains(&Signal::SIGHUP))
+        .then(Pid::parent);
     let until = args.wait.and_then(|wait| Instant::now().checked_add(wait));
     let mut lock = KeepAlive::lock(&name, args.shared, args.ttl);
     clerk.keep_alive(&mut lock, Duration::MAX).map_err(request_failure)?;

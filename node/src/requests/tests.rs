@@ -270,7 +270,7 @@ fn a_change_of_a_user_counts_as_work_in_proportion_to_the_table_of_users() {
     let Member { mut node, .. } = Member::leader();
     log_in_as_ann(&mut node);
     node.state.users.apply("", &UserOp::Grant { name: "ann", role: Role::Admin, prefix: b"a" });
-    for byte in [b'x', b'y'] {
+    for byte in *b"xy" {
         let prefix = &[byte; 40_000];
         node.state.users.apply("", &UserOp::Grant { name: "ann", role: Role::Read, prefix });
     }

@@ -65,7 +65,7 @@ struct Session {
     first_unanswered: u64,
     /// The results of recent writes with their sequence numbers, kept for retries. They are small
     /// and never contain values. Most sessions have one, which needs no allocation.
-    replies: SmallVec<[(u64, Written); 1]>,
+    replies: SmallVec<(u64, Written), 1>,
     /// The highest sequence number that has run. A write with a higher one is new, and needs no
     /// search.
     seq_max: u64,
@@ -218,7 +218,7 @@ impl Sessions {
     /// active at the same index.
     pub(crate) fn restore(&mut self, user: &str, saved: SavedSession) -> bool {
         let SavedSession { id, last_active_index, last_active_ms, first_unanswered, .. } = saved;
-        let replies: SmallVec<_> =
+        let replies: SmallVec<_, _> =
             saved.replies.iter().map(|(ahead, written)| (saved.seq(*ahead), *written)).collect();
         let is_new =
             self.table.get(&id).is_none() && !self.by_activity.contains_key(&last_active_index);

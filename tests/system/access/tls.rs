@@ -313,10 +313,8 @@ fn https_requires_a_client_certificate_and_accepts_writes_at_any_node() {
     let mut secure = Secure::prepare(3);
     secure.cluster.serve_http();
     // One node leads all the time, also on a busy machine, because its followers wait for long.
-    for number in 1..3 {
-        secure.cluster.nodes[number]
-            .run_args
-            .extend(["--election-ticks".to_owned(), CALM_TICKS.to_string()]);
+    for node in &mut secure.cluster.nodes[1..] {
+        node.run_args.extend(["--election-ticks".to_owned(), CALM_TICKS.to_string()]);
     }
     secure.cluster.start_all();
     secure.kvcli(&["wait", "--all", "--timeout", "100s"]).expect_code(0);

@@ -175,8 +175,8 @@ fn no_disk_id_appears_in_refusals_logs_dumps_or_status() {
         tests::CommandOutput::kvnode(["dump".as_ref(), cluster.nodes[0].data_dir.as_os_str()])
             .expect_code(0)
     ));
-    for number in 0..3 {
-        let disk = raw::identity(&cluster.nodes[number]).disk_id.0;
+    for node in &cluster.nodes {
+        let disk = raw::identity(node).disk_id.0;
         for (text, digits) in
             told.iter().flat_map(|text| [(text, format!("{disk:032x}")), (text, disk.to_string())])
         {

@@ -244,7 +244,7 @@ impl Query {
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Keys {
     count: usize,
-    encoded: SmallVec<[u8; 64]>,
+    encoded: SmallVec<u8, 64>,
 }
 
 impl Keys {
@@ -282,8 +282,8 @@ impl<K: AsRef<[u8]>> FromIterator<K> for Keys {
         let mut all = Keys::default();
         for key in keys {
             let len = u32::try_from(key.as_ref().len()).expect("no key comes near 4 GiB");
-            all.encoded.extend_from_slice(&len.to_le_bytes());
-            all.encoded.extend_from_slice(key.as_ref());
+            all.encoded.extend_from_slice_copy(&len.to_le_bytes());
+            all.encoded.extend_from_slice_copy(key.as_ref());
             all.count += 1;
         }
         all
@@ -300,7 +300,7 @@ impl Field<'_> for Keys {
         let encoded = reader.consumed_by(|reader| {
             (0..count).try_for_each(|_| <&[u8]>::read(reader, what).map(drop))
         })?;
-        Ok(Keys { count, encoded: SmallVec::from_slice(encoded) })
+        Ok(Keys { count, encoded: SmallVec::from(encoded) })
     }
 
     fn write(keys: &Keys, out: &mut Vec<u8>) {

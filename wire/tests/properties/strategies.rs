@@ -587,7 +587,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                     formed,
                     members,
                     disk_full,
-                    max_data_bytes: Some(n[10]).filter(|_| !formed),
+                    max_data_bytes: (!formed).then_some(n[10]),
                     level,
                     level_max: 1,
                     refused: String::new(),

@@ -380,12 +380,11 @@ fn a_recording_is_accepted_if_some_order_explains_its_answers_and_key_versions()
         let with_positions = rng.bool();
         let mut recording = Recording::new();
         for (number, op) in random(&mut rng, workload).ops().iter().enumerate() {
-            let version = Some(rng.u64(..4)).filter(|_| {
-                op.outcome != Outcome::Unknown && counts_versions(&op.call) && rng.bool()
-            });
+            let has_version =
+                op.outcome != Outcome::Unknown && counts_versions(&op.call) && rng.bool();
+            let version = has_version.then(|| rng.u64(..4));
             let unplaced = op.outcome == Outcome::Unknown && rng.u8(..4) > 0 || !with_positions;
-            let position =
-                Some(10 * (op.call_ns + rng.u64(..3)) + number as u64).filter(|_| !unplaced);
+            let position = (!unplaced).then(|| 10 * (op.call_ns + rng.u64(..3)) + number as u64);
             recording.push(Op { version, position, ..op.clone() }).unwrap();
         }
         let positions = if with_positions { Positions::Binding } else { Positions::Ignored };
