@@ -27,7 +27,7 @@ impl PublicKey {
 }
 
 impl FromStr for PublicKey {
-    type Err = std::convert::Infallible;
+    type Err = !;
 
     /// Accepts any text as a public key, and leaves the check to [`Encryption::new`]. If it failed
     /// here, clap would print the text, which may be a private key given by mistake.

@@ -8,7 +8,6 @@ mod requests; // frames, gzip and JSON
 mod routes; // which path does what
 mod unread; // the memory of frames that no call has read yet
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -249,7 +248,7 @@ impl Connection {
         let connection = self.clone();
         let service = service_fn(move |request| {
             let connection = connection.clone();
-            async move { Ok::<_, Infallible>(routes::respond(&connection, request).await) }
+            async move { Ok::<_, !>(routes::respond(&connection, request).await) }
         });
         let mut serving = pin!(http.serve_connection(TokioIo::new(socket), service));
         let stays_new = async {

@@ -111,7 +111,7 @@ const BUCKETS_LEN: usize = 27;
 
 impl Buckets {
     pub(crate) fn add(&mut self, number: u64) {
-        let bits = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
+        let bits = number.saturating_sub(1).bit_width() as usize;
         self.counts[bits.min(BUCKETS_LEN - 1)] += 1;
         self.sum += number;
     }

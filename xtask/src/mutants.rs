@@ -581,9 +581,7 @@ impl Drop for Sandbox {
 
 /// Returns the names of the passed and of the failed tests in the output of `cargo test`.
 fn results(stdout: &str) -> (Vec<String>, Vec<String>) {
-    let of = |line: &str, ending: &str| {
-        Some(line.strip_prefix("test ")?.strip_suffix(ending)?.to_owned())
-    };
+    let of = |line: &str, ending: &str| Some(line.strip_circumfix("test ", ending)?.to_owned());
     let passed = stdout.lines().filter_map(|line| of(line, " ... ok")).collect();
     (passed, stdout.lines().filter_map(|line| of(line, " ... FAILED")).collect())
 }

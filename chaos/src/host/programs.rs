@@ -96,7 +96,7 @@ pub(crate) fn finish(mut command: Command, input: &str) -> io::Result<String> {
             output.status
         )));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// Runs `ip` commands, one per line, and stops at the first that fails.

@@ -98,7 +98,7 @@ mod tests {
             .env(DIR, dir)
             .output()
             .expect("it starts");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let text = String::from_utf8_lossy_owned(output.stdout);
         text.lines()
             .find_map(|line| line.strip_prefix("lock is "))
             .unwrap_or_else(|| panic!("no answer in {text}"))

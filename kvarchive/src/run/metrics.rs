@@ -1,6 +1,5 @@
 //! Serves the metrics of an archiver to Prometheus. They hold no keys or values.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +52,7 @@ pub(super) fn serve(
             let service = service_fn(move |_| {
                 let response = Response::builder().header("content-type", CONTENT_TYPE);
                 let response = response.body(text.clone()).expect("the header is valid");
-                std::future::ready(Ok::<_, Infallible>(response))
+                std::future::ready(Ok::<_, !>(response))
             });
             let connection = http1::Builder::new()
                 .keep_alive(false)

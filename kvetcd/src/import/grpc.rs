@@ -168,7 +168,6 @@ async fn begin_http2(
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
     use std::sync::atomic::AtomicUsize;
     use std::sync::atomic::Ordering::Relaxed;
 
@@ -198,7 +197,7 @@ mod tests {
             let mut trailers = hyper::HeaderMap::new();
             status.add_header(&mut trailers).unwrap();
             let response = hyper::Response::new(body.with_trailers(async { Some(Ok(trailers)) }));
-            std::future::ready(Ok::<_, Infallible>(response))
+            std::future::ready(Ok::<_, !>(response))
         };
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let server = Builder::new(TokioExecutor::new());

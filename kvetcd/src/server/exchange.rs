@@ -1,7 +1,6 @@
 //! The messages of one call, as gRPC or as JSON. Their bytes count for the caller from when they
 //! arrive until they are sent.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
@@ -258,7 +257,7 @@ fn streamed(
     content_type: &'static str,
     frames: impl Stream<Item = Frame<Bytes>> + Send + 'static,
 ) -> Response {
-    with_type(content_type, Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))))
+    with_type(content_type, Body::new(StreamBody::new(frames.map(Ok::<_, !>))))
 }
 
 pub(super) fn failure(status: Status, is_grpc: bool) -> Response {

@@ -93,7 +93,7 @@ fn parse_variables(text: &str) -> Vec<(String, String)> {
     let variable = |line: &str| {
         let (name, value) =
             line.split_once('=').map(|(name, value)| (name.trim(), value.trim()))?;
-        let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+        let inside = |quote| value.strip_circumfix(quote, quote);
         let value = inside('"').or(inside('\'')).unwrap_or(value);
         name.starts_with("KVNODE_").then(|| (name.to_owned(), value.to_owned()))
     };

@@ -246,7 +246,7 @@ fn record_client_hello(client: &tls::Client) -> Vec<u8> {
 fn page() -> Vec<(&'static str, bool)> {
     let rows = include_str!("../../../docs/operate/security.md")
         .lines()
-        .filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
+        .filter_map(|line| line.strip_circumfix("| ", " |"));
     let rows = rows.filter_map(|row| Some((row.split(" | ").next()?, row.rsplit(" | ").next()?)));
     rows.filter(|(_, last)| ["yes", "no"].contains(last))
         .map(|(name, last)| (name, last == "yes"))

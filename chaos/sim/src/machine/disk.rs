@@ -477,12 +477,12 @@ impl Durability {
 
 /// Returns the number in the name of a segment; 0 for other files.
 fn segment_number(path: &str) -> u64 {
-    let digits = path.strip_prefix("log/").and_then(|name| name.strip_suffix(".seg"));
+    let digits = path.strip_circumfix("log/", ".seg");
     digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(0)
 }
 
 fn snapshot_index(path: &str) -> Option<Index> {
-    let (index, _) = path.strip_prefix("snapshot/")?.strip_suffix(".snap")?.split_once('-')?;
+    let (index, _) = path.strip_circumfix("snapshot/", ".snap")?.split_once('-')?;
     u64::from_str_radix(index, 16).ok().map(Index)
 }
 

@@ -60,7 +60,7 @@ pub(crate) fn bugs(cluster: &Cluster) -> Vec<String> {
     let nodes = cluster.local().map_or(&[][..], |local| local.nodes());
     let bug = |node: &Node| {
         let log = std::fs::read(&node.log_file).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log).into_owned();
+        let log = String::from_utf8_lossy_owned(log);
         log.lines()
             .find(|line| line.contains("this is a bug"))
             .map(|line| format!("{}: {line}", node.name))

@@ -41,7 +41,7 @@ pub(super) fn host_in(authority: &str) -> Option<&str> {
     let is_name = |name: &str| {
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_~%!$&'()*+,;=".contains(&byte))
     };
-    let is_valid = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    let is_valid = match host.strip_circumfix('[', ']') {
         Some(literal) => {
             let (address, zone) = literal.split_once('%').unwrap_or((literal, ""));
             address.parse::<Ipv6Addr>().is_ok() && is_name(zone)
