@@ -43,6 +43,7 @@ pub fn adaptive_if_default(timeout: Duration) -> Timeout {
 }
 
 /// This method needs the feature `internals`, and any release may break it.
+#[cfg(feature = "async")]
 impl crate::EventLoop {
     /// Makes long replies wait for their turn in `memory`, which other event loops may share.
     pub fn limit_replies(&mut self, memory: ReplyMemory) {

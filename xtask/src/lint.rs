@@ -31,6 +31,9 @@ pub(crate) fn run(install: bool) -> Result<()> {
         "warnings",
     ]))?;
     shell::run(cargo().args(["test", "--doc"]).args(plain_client))?;
+    // A program that is built alone may have the feature `internals` without `async`.
+    let for_one_program = "clippy --package=kvraft-clerk --features=internals -- -D warnings";
+    shell::run(cargo().args(for_one_program.split(' ')))?;
     bench::lint()?;
     shell::run(cargo().args(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
 }
