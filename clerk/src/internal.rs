@@ -42,7 +42,7 @@ pub fn adaptive_if_default(timeout: Duration) -> Timeout {
     }
 }
 
-/// This method needs the feature `internals`, and any release may break it.
+/// This method needs the features `internals` and `async`, and any release may break it.
 #[cfg(feature = "async")]
 impl crate::EventLoop {
     /// Makes long replies wait for their turn in `memory`, which other event loops may share.
