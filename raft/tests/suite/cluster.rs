@@ -534,7 +534,11 @@ impl Cluster {
         else {
             return false;
         };
-        let has_it = |snapshot: &&Snapshot| wanted.index <= snapshot.last().index;
+        // A node accepts no offer from beyond its term, and fetches only what it has accepted.
+        let term = self.raft(node).term();
+        let has_it = |snapshot: &&Snapshot| {
+            wanted.index <= snapshot.last().index && snapshot.last().term <= term
+        };
         let Some(snapshot) = self.members[&leader].disk.snapshot.as_ref().filter(has_it).cloned()
         else {
             return false;
