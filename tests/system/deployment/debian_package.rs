@@ -267,7 +267,7 @@ fn a_service_with_a_wrong_address_fails_its_start_and_comes_up_once_the_address_
     let fails = |script: &str, code| machine.try_run(script).expect("it runs").expect_code(code);
     fails("kvnode found", 64).expect_output(&["several nodes", "/var/lib/kvnode/n3"]);
     machine.run(
-        "systemctl stop kvnode.target; rm -r /var/lib/kvnode/n* /etc/kvnode/n[23].toml
+        "systemctl stop 'kvnode@*'; rm -r /var/lib/kvnode/n* /etc/kvnode/n[23].toml
         sed -i 's/10.0.0.1:7117/10.0.0.5:7117/; s/,n2=.*/\"/' /etc/kvnode/n1.toml
         cd /srv; kvnode certs node n1 10.0.0.5
         install -m 0640 -g kvnode certs/node-n1.pem /etc/kvnode/n1.pem",
