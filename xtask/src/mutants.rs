@@ -11,6 +11,8 @@
 //! If a test is skipped because this host lacks a facility (for example `ptrace`), its mutant is
 //! counted separately.
 
+pub(crate) mod filters; // whether the named tests exist
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::path::{Path, PathBuf};

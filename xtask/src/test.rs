@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use test_support::{effort, host};
 
 use crate::leftovers::Leftovers;
-use crate::{cargo, root, shell, target_dir, workspace};
+use crate::{cargo, mutants, root, shell, target_dir, workspace};
 
 pub(crate) fn run(
     install: bool,
@@ -69,6 +69,9 @@ pub(crate) fn run(
     let left = leftovers().new_since(&before);
     ensure!(left.is_empty(), "the tests have left behind:\n{}", left.join("\n"));
     std::fs::remove_dir_all(&temp)?;
+    if args.is_empty() {
+        mutants::filters::check(cargo_test_of_tier(full))?;
+    }
     let skips = if install { Skips::Fail } else { Skips::Allowed };
     println!("{}", verdict(&notes, skips)?);
     Ok(())
@@ -77,12 +80,8 @@ pub(crate) fn run(
 /// Returns the `cargo test` command for the quick tests, or for all tests if `full`. `args` are for
 /// Cargo, and after a `--` for the tests.
 fn cargo_test(full: bool, args: &[String]) -> Command {
-    let mut command = cargo();
-    command.args(["test", "--no-fail-fast"]).env_remove(effort::FULL);
-    if full {
-        command.arg("--profile=full").env(effort::FULL, "1");
-    }
-    command.args(args);
+    let mut command = cargo_test_of_tier(full);
+    command.arg("--no-fail-fast").args(args);
     if !args.iter().any(|arg| arg == "--") {
         command.arg("--");
     }
@@ -92,6 +91,16 @@ fn cargo_test(full: bool, args: &[String]) -> Command {
     // Even with `--quiet`, the watchdog needs the names of the tests.
     if !args.iter().any(|arg| arg.starts_with("--format")) {
         command.arg("--format=pretty");
+    }
+    command
+}
+
+/// Returns `cargo test` with the build of the quick tier, or of the full one.
+fn cargo_test_of_tier(full: bool) -> Command {
+    let mut command = cargo();
+    command.arg("test").env_remove(effort::FULL);
+    if full {
+        command.arg("--profile=full").env(effort::FULL, "1");
     }
     command
 }
