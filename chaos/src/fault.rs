@@ -10,7 +10,6 @@ pub(crate) mod target; // the affected nodes and hosts
 use std::fmt;
 use std::time::Duration;
 
-use bytesize::ByteSize;
 use fastrand::Rng;
 use sim::names;
 
@@ -370,9 +369,9 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let size: ByteSize =
-        text.parse().map_err(|error| format!("{text} is not a number of bytes: {error}"))?;
-    if size.as_u64() > 0 { Ok(size.as_u64()) } else { Err("0 bytes have no effect".to_owned()) }
+    let size = cli::parse_size(text)
+        .map_err(|error| format!("{text} is not a number of bytes: {error}"))?;
+    if size > 0 { Ok(size) } else { Err("0 bytes have no effect".to_owned()) }
 }
 
 impl fmt::Display for Fault {

@@ -622,8 +622,8 @@ pub(crate) enum Pin {
 }
 
 fn parse_budget(text: &str) -> Result<u64, String> {
-    let bytes = text.parse().ok().map(|size: bytesize::ByteSize| size.as_u64());
-    bytes
+    cli::parse_size(text)
+        .ok()
         .filter(|bytes| *bytes == 0 || (HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes))
         .ok_or_else(|| {
             format!(

@@ -207,13 +207,13 @@ pub(crate) fn time(text: &str) -> Result<Duration> {
 }
 
 fn size(text: &str) -> Result<usize> {
-    let size: ByteSize = text.parse().map_err(anyhow::Error::msg)?;
+    let size = ByteSize(cli::parse_size(text).map_err(anyhow::Error::msg)?);
     ensure!(ByteSize::mib(16) <= size, "choose a size of at least 16MiB");
     Ok(size.0.try_into()?)
 }
 
 fn request_size(text: &str) -> Result<usize> {
-    let size = text.parse::<ByteSize>().map_err(anyhow::Error::msg)?.0.try_into()?;
+    let size = cli::parse_size(text).map_err(anyhow::Error::msg)?.try_into()?;
     ensure!(
         (1024..=REQUEST_LEN_MAX).contains(&size),
         "choose 1024 to {REQUEST_LEN_MAX} bytes, which is the limit of the nodes"

@@ -650,9 +650,7 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
-    text.parse::<bytesize::ByteSize>()
-        .map(|size| size.as_u64())
-        .map_err(|error| format!("{error}; write 64MiB"))
+    cli::parse_size(text).map_err(|error| format!("{error}; write 64MiB"))
 }
 
 fn parse_log_bytes(text: &str) -> Result<LogBytes, String> {

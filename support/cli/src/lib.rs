@@ -10,6 +10,7 @@ mod program; // the frame around the commands of a program
 mod progress; // the progress of a long command
 mod service; // a node that the package runs
 pub mod settings_file; // settings in TOML
+mod size; // numbers of bytes with a unit
 mod table; // aligns columns
 mod time; // dates and times of day
 mod unnamed_file; // a file that a killed process does not leave behind
@@ -24,6 +25,7 @@ pub use new_file::{NewFile, NewFileError};
 pub use program::Program;
 pub use progress::Progress;
 pub use service::Service;
+pub use size::parse_size;
 pub use table::table;
 pub use time::parse_time;
 pub use unnamed_file::{PostponedSignals, UNFINISHED, UnnamedFile};

@@ -77,9 +77,9 @@ pub(crate) enum BenchOp {
 }
 
 fn parse_size(text: &str) -> Result<usize, String> {
-    let size: bytesize::ByteSize =
-        text.parse().map_err(|_| format!("{text:?} is not a size (expected 256, 64KiB)"))?;
-    match usize::try_from(size.as_u64()) {
+    let size = cli::parse_size(text)
+        .map_err(|_| format!("{text:?} is not a size (expected 256, 64KiB)"))?;
+    match usize::try_from(size) {
         Ok(len) if len <= VALUE_LEN_MAX => Ok(len),
         _ => Err(format!("a value has at most {VALUE_LEN_MAX} bytes")),
     }
