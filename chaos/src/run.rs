@@ -281,7 +281,7 @@ impl Setup {
         title.extend(scenario.scope.is_deployed.then_some("deployed"));
         title.extend(match self.disk_backend {
             DiskBackend::Direct => None,
-            DiskBackend::Calls => Some("with delayed system calls"),
+            DiskBackend::Calls => Some("with delayed system calls and without AIO"),
             DiskBackend::Devices(file_system) => Some(file_system.name()),
         });
         title.extend(scenario.stale_reads.then_some("with stale reads"));

@@ -334,11 +334,12 @@ fn rate(section: Section, name: String) -> Row {
 /// Runs `node` under strace, which delays each sync by `delay_ms`. With `--seccomp-bpf`, strace
 /// slows down no other system call. But it stops a new thread at every call until the first traced
 /// one, so we also trace those with which Go and libc begin a thread. With `-D` the node stays our
-/// child.
+/// child. Linux AIO is refused, because its syncs would escape the delay.
 fn delay_syncs(node: &mut Node, delay_ms: u32) {
     const SYNCS: &str = "fsync,fdatasync,sync_file_range,msync";
     let strace = format!(
-        "strace -D -f --seccomp-bpf -qq -o/dev/null -etrace={SYNCS},sigaltstack,set_robust_list \
+        "strace -D -f --seccomp-bpf -qq -o/dev/null \
+         -etrace={SYNCS},sigaltstack,set_robust_list,io_setup -einject=io_setup:error=ENOSYS \
          -einject={SYNCS}:delay_enter={delay_ms}ms"
     );
     node.wrapper = strace.split(' ').map(String::from).collect();

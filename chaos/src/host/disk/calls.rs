@@ -2,8 +2,8 @@
 //!
 //! The node starts under a seccomp filter, which stops it at each sync, and with `--disk` also at
 //! each positioned read or write (see seccomp_unotify(2)). A second process lets the call go on
-//! when its time has come. Other system calls cost nothing, and the program may be linked
-//! statically.
+//! when its time has come. The filter also refuses Linux AIO and io_uring, whose requests it could
+//! not delay. Other system calls cost nothing, and the program may be linked statically.
 
 use std::ffi::OsString;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -119,6 +119,10 @@ fn install_filter(with_reads_and_writes: bool) -> io::Result<OwnedFd> {
     for (number, _) in CALLS.into_iter().filter(|(_, call)| is_delayed(*call)) {
         filter.push(sock_filter { jf: 1, ..instruction(BPF_JMP | BPF_JEQ, number as u32) });
         filter.push(instruction(BPF_RET, libc::SECCOMP_RET_USER_NOTIF));
+    }
+    for number in [libc::SYS_io_setup, libc::SYS_io_uring_setup] {
+        filter.push(sock_filter { jf: 1, ..instruction(BPF_JMP | BPF_JEQ, number as u32) });
+        filter.push(instruction(BPF_RET, libc::SECCOMP_RET_ERRNO | libc::ENOSYS.cast_unsigned()));
     }
     filter.push(instruction(BPF_RET, libc::SECCOMP_RET_ALLOW));
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
