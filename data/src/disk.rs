@@ -1,7 +1,12 @@
 //! The file operations that this crate needs; few enough to simulate with all their faults. Paths
 //! are relative to the data directory and use `/`. The empty path is the directory itself.
+//!
+//! A running node moves and syncs data with *requests*, which it starts and later finds completed.
+//! A disk has one at a time. All other calls block. Of those, a running node needs only the ones
+//! that create, rename, resize and delete files, and makes them while no request is in flight.
 
-pub(crate) mod direct; // writing the log without the page cache
+mod aio; // the requests to a real disk
+mod direct; // files without the page cache
 pub(crate) mod garbage; // deleting large files in slices
 pub(crate) mod real;
 pub(crate) mod usage; // counts calls and their time
@@ -15,12 +20,26 @@ use usage::DiskUsage;
 
 use crate::limits::BLOCK_LEN;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SyncStatus {
-    /// The data is on disk.
-    Done,
-    /// The sync is still running. Poll [`Disk::sync_finished`] for its result.
-    Pending,
+/// Work on a file that its caller does not wait for. It bypasses the page cache.
+#[derive(Clone, Copy, Debug)]
+pub enum Request<'a> {
+    /// Writes all parts, one after the other, and zeros up to the end of their last block. `offset`
+    /// is the beginning of a block. With `is_synced`, these bytes are on disk at the completion,
+    /// but earlier writes need not be.
+    Write { offset: u64, parts: &'a [&'a [u8]], is_synced: bool },
+    /// Makes all writes to the file durable.
+    Sync,
+    /// Reads bytes that lie within the file.
+    Read { offset: u64, len: usize },
+}
+
+/// The end of a request.
+#[derive(Debug)]
+pub struct Completion {
+    /// The bytes of a read, which are empty for other requests.
+    pub result: io::Result<Vec<u8>>,
+    /// The time since the request was started, in microseconds.
+    pub took_us: u64,
 }
 
 /// The file operations on a data directory, real or simulated. After a failed write or sync its
@@ -36,20 +55,22 @@ pub trait Disk: Debug {
     fn create(&mut self, path: &str) -> io::Result<Box<dyn File>>;
     /// Opens an existing file.
     fn open(&mut self, path: &str) -> io::Result<Box<dyn File>>;
-    /// Whether the sync started by [`File::start_sync`] has finished.
-    fn sync_finished(&mut self) -> io::Result<bool> {
-        Ok(true)
-    }
+    /// Starts a request that makes the names in a directory durable.
+    fn start_sync_dir(&mut self, dir: &str);
+    /// Whether a request was started, and neither `poll` nor `wait` has returned its completion.
+    fn has_request(&self) -> bool;
+    /// Returns the completion of the request, if there is one and it has ended.
+    fn poll(&mut self) -> Option<Completion>;
+    /// Waits for the end of the request, which must exist.
+    fn wait(&mut self) -> Completion;
     /// Renames a file and replaces the target. Durable once the directory is synced.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
     /// Deletes a file. Durable once the directory is synced.
     fn remove(&mut self, path: &str) -> io::Result<()>;
     /// Returns once the names in a directory are on disk.
     fn sync_dir(&mut self, dir: &str) -> io::Result<()>;
-    /// Returns how long the last sync took, including the `write_tail` before it, in microseconds.
-    fn last_sync_us(&self) -> u64;
-    /// Returns the count, size and duration of the calls to this disk and its files so far. A disk
-    /// that measures nothing reports zeros.
+    /// Returns the count and size of the calls to this disk and its files so far, and how long they
+    /// have blocked. A disk that measures nothing reports zeros.
     fn usage(&self) -> DiskUsage {
         DiskUsage::default()
     }
@@ -77,11 +98,6 @@ pub trait File: Debug {
     fn size(&self) -> io::Result<u64>;
     /// Writes all of `bytes`. Extends the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Writes all parts, one after the other, at the end of a log: the bytes after them may become
-    /// zeros. `offset` is the beginning of a block within the file.
-    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        self.write_at(offset, &parts.concat())
-    }
     /// Reserves space for `from..to`, if possible without writing it. Bytes that are there already
     /// may become zeros.
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
@@ -89,16 +105,15 @@ pub trait File: Debug {
     }
     /// Shortens the file to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Starts to write these bytes to the disk without waiting, so that a later sync is shorter. It
-    /// guarantees nothing; the sync reports any error.
-    fn write_behind(&self, _offset: u64, _len: u64) {}
     /// Returns once all writes to the file are on disk.
     fn sync(&self) -> io::Result<()>;
-    /// Starts a sync. At most one may be running on a disk.
-    fn start_sync(&self) -> io::Result<SyncStatus> {
-        self.sync()?;
-        Ok(SyncStatus::Done)
-    }
+    /// Starts a request, whose result the file's [`Disk`] reports. That must have no other.
+    fn start(&self, request: Request<'_>);
+}
+
+/// Waits for the request of a disk, if it has one. For starts and offline commands.
+pub(crate) fn finish_request(disk: &mut dyn Disk) -> io::Result<()> {
+    if disk.has_request() { disk.wait().result.map(drop) } else { Ok(()) }
 }
 
 /// Wraps the error of a failed sync so that it is not recognised as a full disk, after which the
@@ -219,7 +234,13 @@ pub(crate) fn nonzero_len(bytes: &[u8]) -> usize {
     bytes[..len].iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1)
 }
 
-/// Writes zeros from `from` to `to`.
+/// Starts a request that writes `len` zeros, which are whole blocks.
+pub(crate) fn start_zeros(file: &dyn File, offset: u64, len: usize) {
+    let pieces = (0..len).step_by(ZEROS.len()).map(|at| &ZEROS[..ZEROS.len().min(len - at)]);
+    file.start(Request::Write { offset, parts: &Vec::from_iter(pieces), is_synced: false });
+}
+
+/// Writes zeros from `from` to `to`, and waits for that.
 pub(crate) fn write_zeros(file: &(impl File + ?Sized), from: u64, to: u64) -> io::Result<()> {
     let mut at = from;
     while at < to {

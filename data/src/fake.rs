@@ -1,23 +1,27 @@
 //! A disk in memory for tests and the simulator. It knows both what a running system sees and what
 //! a power cut would leave.
 //!
-//! Bytes become durable by `sync`, names by `sync_dir`. A crash keeps any subset of the 512-byte
-//! sectors written since the last sync, any prefix of the unsynced changes of names, and either
-//! length. After a failed sync the sectors count as clean although the disk never got them, as on
-//! real systems: they stay visible until the next crash, and a later sync does not save them. All
-//! randomness comes from the seed passed to `crash`.
+//! Bytes become durable by a sync of their file, or by being written with one, and names by a sync
+//! of their directory. A crash keeps any subset of the 512-byte sectors that are not synced, any
+//! prefix of the unsynced changes of names, and either length. After a failed sync the sectors
+//! count as clean although the disk never got them, as on real systems: they stay visible until the
+//! next crash, and a later sync does not save them. All randomness comes from the seed passed to
+//! `crash`.
 
 mod damage; // what a bad disk does to synced data
+mod requests; // requests that take time
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use fastrand::Rng;
 
 pub use self::damage::Rot;
-use crate::disk::{Disk, File, SyncStatus, parent};
+use self::requests::{Held, Outcome};
+use crate::disk::{Completion, Disk, File, Request, parent};
 use crate::limits::BLOCK_LEN;
 
 const SECTOR_LEN: usize = 512;
@@ -82,24 +86,20 @@ struct State {
     fail_sync: Option<u64>,
     space: Option<u64>,
     sync_us: u64,
-    hold_syncs: bool,
+    holds_requests: bool,
+    /// The number of times that a caller has waited for a held request.
+    waits: u64,
     /// The number of written sectors that crashes have lost.
     lost_sectors: u64,
-    held: Option<FileId>,
-    finished: Option<Outcome>,
+    held: Option<Held>,
+    /// The result of the request, and its duration in microseconds.
+    finished: Option<(Outcome, u64)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Node {
     Dir,
     File(usize),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Outcome {
-    Synced,
-    Failed(FakeError),
-    Full,
 }
 
 /// A change of the names in a directory. It reaches the disk as a whole or not at all.
@@ -239,37 +239,6 @@ impl FakeDisk {
         self.state().used()
     }
 
-    /// Sets the reported duration of syncs, in microseconds.
-    pub fn set_sync_us(&self, sync_us: u64) {
-        self.state().sync_us = sync_us;
-    }
-
-    /// Sets whether `start_sync` leaves a sync pending until `finish_sync` is called, to simulate a
-    /// slow disk.
-    pub fn hold_syncs(&self, hold: bool) {
-        self.state().hold_syncs = hold;
-    }
-
-    pub fn sync_is_held(&self) -> bool {
-        self.state().held.is_some()
-    }
-
-    /// Whether a pending sync has finished and `sync_finished` has not reported it yet.
-    pub fn sync_is_finished(&self) -> bool {
-        self.state().finished.is_some()
-    }
-
-    /// Finishes the pending sync.
-    pub fn finish_sync(&self) {
-        let mut state = self.state();
-        if let Some(file) = state.held.take() {
-            state.finished = Some(match state.sync(&file) {
-                Ok(()) => Outcome::Synced,
-                Err(error) => FakeError::of(&error).map_or(Outcome::Full, Outcome::Failed),
-            });
-        }
-    }
-
     /// Whether the bytes `from..to` of a file would survive any power cut now, under its name. The
     /// answer is unreliable for a file that was shortened since its last sync.
     pub fn survives(&self, path: &str, from: u64, to: u64) -> bool {
@@ -301,6 +270,15 @@ impl FakeDisk {
         let mut bytes = vec![0; usize::try_from(inode.len).ok()?];
         inode.read(0, &mut bytes);
         Some(bytes)
+    }
+
+    /// Returns whether a file has these bytes at `offset`, whether or not they are synced.
+    pub fn has_bytes(&self, path: &str, offset: u64, bytes: &[u8]) -> bool {
+        let state = self.state();
+        let Some(Node::File(inode)) = state.names.get(path) else { return false };
+        let mut found = vec![0; bytes.len()];
+        state.inodes[*inode].read(offset, &mut found);
+        found == bytes
     }
 
     /// Replaces the content of a file durably, to simulate damage.
@@ -475,17 +453,43 @@ impl State {
         }
     }
 
-    fn sync(&mut self, file: &FileId) -> io::Result<()> {
+    /// Makes the writes to these bytes of a file durable.
+    fn sync(&mut self, file: &FileId, bytes: Range<u64>) -> io::Result<()> {
         self.step()?;
         let counted = self.count_sync();
         let inode = self.inode(file)?;
+        let sector = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX) / SECTOR_LEN;
+        let written = inode.dirty.extract_if(sector(bytes.start)..sector(bytes.end), |_, _| true);
         if let Err(error) = counted {
-            inode.lost.append(&mut inode.dirty);
+            inode.lost.extend(written);
             return Err(error);
         }
-        inode.dirty.clear();
-        inode.durable_len = inode.len;
+        written.count();
+        inode.durable_len = inode.len.min(inode.durable_len.max(bytes.end));
         Ok(())
+    }
+
+    fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
+        self.step()?;
+        self.count_sync()?;
+        let changes = std::mem::take(&mut self.unsynced);
+        let (synced, others): (Vec<_>, Vec<_>) =
+            changes.into_iter().partition(|change| change.dir == dir);
+        for change in synced {
+            change.apply(&mut self.durable_names);
+        }
+        self.unsynced = others;
+        self.forget_nameless();
+        Ok(())
+    }
+
+    /// Reads what the disk itself has, and not the sectors that a failed sync has dropped.
+    fn read_direct(&mut self, file: &FileId, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        let inode = self.inode(file)?;
+        inode.swap_lost();
+        let read = inode.try_read(offset, buf);
+        inode.swap_lost();
+        read
     }
 }
 
@@ -707,13 +711,27 @@ impl Disk for FakeDisk {
         }
     }
 
-    fn sync_finished(&mut self) -> io::Result<bool> {
-        match self.state().finished.take() {
-            Some(Outcome::Synced) => Ok(true),
-            Some(Outcome::Failed(error)) => Err(io::Error::other(error)),
-            Some(Outcome::Full) => Err(io::ErrorKind::StorageFull.into()),
-            None => Ok(false),
-        }
+    fn start_sync_dir(&mut self, dir: &str) {
+        self.state().start(Held::SyncDir(dir.to_owned()));
+    }
+
+    fn has_request(&self) -> bool {
+        self.is_held() || self.has_completion()
+    }
+
+    fn poll(&mut self) -> Option<Completion> {
+        let (outcome, took_us) = self.state().finished.take()?;
+        Some(Completion { result: outcome.into_result(), took_us })
+    }
+
+    fn wait(&mut self) -> Completion {
+        let waits = u64::from(self.is_held());
+        self.state().waits += waits;
+        self.finish_request();
+        self.poll().unwrap_or_else(|| Completion {
+            result: Err(io::Error::other("fake disk: a request from before the crash")),
+            took_us: 0,
+        })
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -749,22 +767,7 @@ impl Disk for FakeDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        let mut state = self.state();
-        state.step()?;
-        state.count_sync()?;
-        let changes = std::mem::take(&mut state.unsynced);
-        let (synced, others): (Vec<_>, Vec<_>) =
-            changes.into_iter().partition(|change| change.dir == dir);
-        for change in synced {
-            change.apply(&mut state.durable_names);
-        }
-        state.unsynced = others;
-        state.forget_nameless();
-        Ok(())
-    }
-
-    fn last_sync_us(&self) -> u64 {
-        self.0.borrow().sync_us
+        self.state().sync_dir(dir)
     }
 
     fn free_bytes(&self) -> Option<u64> {
@@ -779,12 +782,7 @@ impl File for FakeFile {
     }
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        let mut state = self.disk.state();
-        let inode = state.inode(&self.id)?;
-        inode.swap_lost();
-        let read = inode.try_read(offset, buf);
-        inode.swap_lost();
-        read
+        self.disk.state().read_direct(&self.id, offset, buf)
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -823,17 +821,24 @@ impl File for FakeFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.disk.state().sync(&self.id)
+        self.disk.state().sync(&self.id, 0..u64::MAX)
     }
 
-    fn start_sync(&self) -> io::Result<SyncStatus> {
-        let mut state = self.disk.state();
-        if !state.hold_syncs {
-            return state.sync(&self.id).map(|()| SyncStatus::Done);
-        }
-        assert!(state.held.is_none(), "a sync while another is under way");
-        state.held = Some(self.id);
-        Ok(SyncStatus::Pending)
+    fn start(&self, request: Request<'_>) {
+        let held = match request {
+            // The bytes may reach the disk at any time from now on.
+            Request::Write { offset, parts, is_synced } => {
+                let mut bytes = parts.concat();
+                bytes.resize(bytes.len().next_multiple_of(BLOCK_LEN), 0);
+                match self.write_at(offset, &bytes) {
+                    Ok(()) if is_synced => Held::Sync(self.id, offset..offset + bytes.len() as u64),
+                    written => Held::Write(Outcome::of(written.map(|()| Vec::new()))),
+                }
+            }
+            Request::Sync => Held::Sync(self.id, 0..u64::MAX),
+            Request::Read { offset, len } => Held::Read { file: self.id, offset, len },
+        };
+        self.disk.state().start(held);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The data directory of a node: its identity, the replicated log, and snapshots that replace the
 //! beginning of the log.
 //!
-//! One save writes one *batch* with one call, and makes it durable with one sync. Batches go into
+//! One save is one synced write of a *batch*, which the caller need not wait for. Batches go into
 //! *segments*, files that have their full length already. This crate knows nothing of elections or
 //! keys. It has no thread, and its only clock times the disk. All I/O goes through the small
 //! [`Disk`] trait, which [`fake::FakeDisk`] simulates with its faults.
@@ -88,7 +88,7 @@ pub use directory::promised::{Cut, Integrity, Promised, Roster};
 pub use directory::replacement::{finish_replacement, replace};
 pub use disk::real::RealDisk;
 pub use disk::usage::{CallTotals, DiskCall, DiskUsage};
-pub use disk::{Disk, File, SyncStatus};
+pub use disk::{Completion, Disk, File, Request};
 pub use error::{
     BatchDamage, Damage, IdentityError, Inconsistency, InitError, Missing, OpenError, StoreError,
 };
@@ -98,9 +98,10 @@ pub use log::batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
 pub use log::salt::Salt;
 pub use log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 pub use recovery::{Recovered, verify};
+pub use snapshot::files::Unfinished;
 pub use snapshot::survey::{SnapshotLoader, newest_snapshot_len};
 pub use snapshot::{
     SnapshotDamage, SnapshotDecoder, SnapshotEncoder, SnapshotFault, SnapshotInfo, SnapshotMeta,
     snapshot_path,
 };
-pub use store::{Notice, Options, SaveStatus, Store};
+pub use store::{Notice, Options, SaveStatus, SnapshotPart, Store};

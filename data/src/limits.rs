@@ -77,9 +77,9 @@ pub const READ_AHEAD_LEN_MAX: usize = 256 << 10;
 pub const SNAPSHOT_CHUNK_LEN: usize = 64 << 10;
 /// Longest chunk that a reader accepts, in bytes. It must buffer a whole chunk to check it.
 pub const SNAPSHOT_CHUNK_LEN_MAX: usize = 256 << 10;
-/// The number of unsynced bytes from which an unfinished snapshot is worth an intermediate sync.
-/// The node waits for each, about a millisecond per MiB.
-pub const SNAPSHOT_SYNC_LEN: u64 = 4 << 20;
+/// The number of unsynced bytes from which an unfinished snapshot gets an intermediate sync. Saves
+/// wait for each, up to a millisecond per MiB.
+pub const SNAPSHOT_SYNC_LEN: u64 = 16 << 20;
 /// Bytes of an unneeded file that are freed at once. It takes one or two milliseconds if the system
 /// tells the device about freed blocks, otherwise less.
 pub const TRIM_SLICE_LEN: u64 = 1 << 20;

@@ -51,9 +51,8 @@ use crate::directory::identity::Identity;
 use crate::directory::promised::{Cut, PROMISED, Promised};
 use crate::directory::replacement::NEW;
 use crate::disk::garbage::TEMPORARY;
-use crate::disk::{Disk, is_lost};
+use crate::disk::{Disk, Request, finish_request, is_lost, salvage};
 use crate::error::{Missing, OpenError};
-use crate::limits::BLOCK_LEN;
 use crate::log::batch::BatchFields;
 use crate::log::free_segments::{FreeSegments, without_suffix};
 use crate::log::replay_cache::ReplayCache;
@@ -185,8 +184,11 @@ pub(crate) fn recover(
     found.mark(&mut coverage);
     disk.make_dir(LOG_DIR).and_then(|()| disk.sync_dir("")).map_err(open_error(LOG_DIR))?;
     for path in Repairs::COPIED_FILES {
-        repairs
-            .repair_copy(disk, path, identity, &promised, promised.sequence)
+        let mut bytes = Vec::new();
+        salvage(disk, path, 0, Repairs::COPY_LEN_MAX, &mut bytes)
+            .and_then(|()| {
+                repairs.repair_copy(disk, path, &bytes, identity, &promised, promised.sequence)
+            })
             .map_err(open_error(path))?;
     }
     for (last, damage) in bad_snapshots {
@@ -233,14 +235,12 @@ pub(crate) fn recover(
     if used < current.header.size {
         // Write the end mark again, which also cuts off a torn batch.
         let mark = salt.end_mark(size - used);
-        for offset in &log.remains {
-            current.file.write_tail(*offset, &[&[0; BLOCK_LEN]]).map_err(io_error(name))?;
+        let zeros = log.remains.iter().map(|offset| (*offset, &[0][..]));
+        for (offset, bytes) in zeros.chain([(used, mark)]) {
+            current.file.start(Request::Write { offset, parts: &[bytes], is_synced: false });
+            finish_request(disk).map_err(io_error(name))?;
         }
-        current
-            .file
-            .write_tail(used, &[mark, &[0; BLOCK_LEN][mark.len()..]])
-            .and_then(|()| current.file.sync())
-            .map_err(io_error(name))?;
+        current.file.sync().map_err(io_error(name))?;
     }
     let mut spare = Spare::after(&promised.segment, segment_len);
     spare.adopt_file(disk).map_err(io_error(name.next()))?;

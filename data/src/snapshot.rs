@@ -28,7 +28,8 @@
 
 pub(crate) mod files; // the snapshot files of a node
 pub(crate) mod parity; // rebuilds a damaged block of a snapshot
-pub(crate) mod survey; // finds and loads the newest one at a start
+pub(crate) mod survey;
+mod unfinished; // the file of a snapshot that grows // finds and loads the newest one at a start
 
 use byteorder::{LE, ReadBytesExt};
 use crc32c::crc32c_append;

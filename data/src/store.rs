@@ -1,35 +1,38 @@
 //! The log of a running node: entries are staged, saved in batches, and read back.
 //!
-//! A node does nothing else while it waits for a sync. So all work besides a save is divided into
-//! steps with one sync each, and the caller decides when to take them.
+//! The disk has one request at a time. So all work is divided into steps that start one request
+//! each, and the caller decides whose turn it is.
 
 mod compaction; // snapshots and compaction
 mod promised; // term, vote and reach in `promised`
+mod reading; // entries and snapshots that are read back
 mod repair; // the scrub, and repairs
+mod requests; // the request in flight
 pub(crate) mod scrub; // finds damage while the node runs
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 
 use promised::Recorded;
 use raft::{
-    CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, InMemory, Incarnation, Index, Save,
-    SaveId, Start, Terms,
+    CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId,
+    Start, Terms,
 };
+pub use reading::SnapshotPart;
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
+use requests::Job;
 
 use crate::directory::identity::Identity;
 use crate::directory::promised::Promised;
 use crate::directory::starts;
+use crate::disk::Disk;
 use crate::disk::garbage::Garbage;
-use crate::disk::usage::DiskUsage;
-use crate::disk::{Disk, File, SyncStatus, is_lost, salvage_file};
+use crate::disk::usage::{DiskCall, DiskUsage};
 use crate::error::{OpenError, StoreError};
 use crate::limits::{
-    BATCH_BODY_LEN_MAX, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT, READ_AHEAD_LEN_MAX,
-    READ_LEN_MAX, REPLAY_BYTES_DEFAULT, SEGMENT_LEN_MAX,
+    BATCH_BODY_LEN_MAX, CACHE_BYTES_DEFAULT, HUGE_BATCH_LEN, LOG_BYTES_DEFAULT, LONG_BATCH_LEN,
+    REPLAY_BYTES_DEFAULT, SEGMENT_LEN_MAX,
 };
 use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
@@ -78,8 +81,8 @@ impl Default for Options {
 pub enum SaveStatus {
     /// The save is on disk.
     Synced,
-    /// The save is not durable yet, and `poll_saved` will report it. It waits for
-    /// `segment_step`, or for the sync of a simulated disk.
+    /// The save is not durable yet, and `poll_saved` will report it. It waits for the disk, or
+    /// for `segment_step`.
     Pending,
 }
 
@@ -88,6 +91,10 @@ pub enum SaveStatus {
 #[derive(Debug)]
 pub struct Store {
     disk: Box<dyn Disk>,
+    /// The purpose of the request in flight.
+    job: Option<Job>,
+    /// The count and duration of the completed requests.
+    requests: DiskUsage,
     identity: Identity,
     promised: Promised,
     recorded: Recorded,
@@ -98,7 +105,7 @@ pub struct Store {
     used: u64,
     /// The length of the last written batch, including header and padding.
     last_batch_len: u64,
-    last_sync_us: u64,
+    last_save_us: u64,
     spare: Spare,
     free: FreeSegments,
     /// The maximum total length in bytes of the unneeded segment files that are kept for recycling.
@@ -109,8 +116,8 @@ pub struct Store {
     snapshots: Snapshots,
     /// A large file that is being freed.
     garbage: Option<Garbage>,
-    /// The older segment that was read last, with its file kept open for the next read.
-    reader: Option<SegmentReader>,
+    /// The bytes of a snapshot that were last read, until they are taken.
+    snapshot_part: Option<SnapshotPart>,
     /// The entry before the first that can be read.
     base: EntryId,
     /// The locations on disk of the written entries, starting with the entry after `base`.
@@ -134,18 +141,20 @@ pub struct Store {
     /// The index of the first entry that is only in memory, and not yet written to a segment. From
     /// here on `places` is outdated.
     unsaved: Option<Index>,
+    /// The first entry of the batch that is being written.
+    syncing_from: Option<Index>,
+    /// The offset and header of a batch that installs a snapshot, while the name of that snapshot
+    /// is being synced.
+    unwritten_base: Option<(u64, BatchFields)>,
+    /// The save that has been started, and is not durable yet.
     pending: Option<SaveId>,
+    /// The save that is durable, and is not reported yet.
+    saved: Option<SaveId>,
     waiting: Option<DeferredSave>,
     no_space: bool,
     is_space_short: bool,
     poisoned: bool,
     coverage: CoverageMarks,
-}
-
-#[derive(Debug)]
-struct SegmentReader {
-    segment: SegmentName,
-    file: Box<dyn File>,
 }
 
 /// A save of log entries that is postponed until the next segment file is ready. To the caller it
@@ -216,8 +225,10 @@ impl Store {
             terms.push(entry.index, entry.term);
         }
         let mut store = Store {
-            last_sync_us: disk.last_sync_us(),
+            last_save_us: 0,
             disk: Box::new(disk),
+            job: None,
+            requests: DiskUsage::default(),
             recorded: Recorded::up_to_date(&promised),
             identity: identity.clone(),
             segment_len,
@@ -232,7 +243,7 @@ impl Store {
             oldest,
             snapshots,
             garbage: None,
-            reader: None,
+            snapshot_part: None,
             base: recovered.base,
             entry_bytes: places.iter().map(|place| u64::from(place.len)).sum(),
             below_snapshot_bytes: 0,
@@ -247,7 +258,10 @@ impl Store {
             loaded: Cache::default(),
             replay_cache,
             unsaved: None,
+            syncing_from: None,
+            unwritten_base: None,
             pending: None,
+            saved: None,
             waiting: None,
             no_space: false,
             is_space_short: false,
@@ -259,14 +273,17 @@ impl Store {
                 // The last process ended after a received snapshot had got its name and before the
                 // base batch.
                 recovered = recovered.installed(last, time_ms);
-                store.install(last, recovered.hard_state).map_err(OpenError::from)?;
+                store.begin_after(last, recovered.hard_state, None)?;
             }
             _ => store.count_below_snapshot(),
         }
-        if store.has_unrecorded_reach() || store.promised.floor.is_some() {
+        store.wait()?;
+        if store.has_unrecorded_reach()
+            || store.promised.floor.is_some()
+            || store.is_vote_outdated()
+        {
             store.record_reach()?;
         }
-        store.record_vote()?;
         Ok((store, recovered))
     }
 
@@ -287,7 +304,7 @@ impl Store {
     }
 
     /// Adds an encoded entry, given in parts, that raft has accepted or appended. It replaces the
-    /// entry at `index` and all later ones, and stays in memory at least until it is written.
+    /// entry at `index` and all later ones, and stays in memory at least until it is saved.
     ///
     /// # Panics
     ///
@@ -306,17 +323,17 @@ impl Store {
             }
             waiting.restaged = Some(waiting.restaged.map_or(index, |first| first.min(index)));
         }
-        self.cache.shrink(self.cache_bytes, self.first_unsaved());
+        self.cache.shrink(self.cache_bytes, self.first_kept());
     }
 
-    /// Drops the written entries up to `last` from memory. The next ones then reuse memory that is
+    /// Drops the saved entries up to `last` from memory. The next ones then reuse memory that is
     /// still in the processor's cache.
     pub fn evict(&mut self, last: Index) {
-        self.cache.shrink(0, last.next().min(self.first_unsaved()));
+        self.cache.shrink(0, last.next().min(self.first_kept()));
         self.replay_cache.evict(last);
     }
 
-    /// Writes a save as one batch and starts its sync. Its entries must be staged. After `Pending`,
+    /// Starts a save, as one synced write of a batch. Its entries must be staged. After `Pending`,
     /// do not save anything until `poll_saved` returns its id. A save that needs the next segment
     /// is pending until that is ready. On a full disk this may take long, but nothing was promised
     /// yet, so the node need not stop.
@@ -332,7 +349,8 @@ impl Store {
     /// contradicts the log, for example by lowering the term.
     pub fn save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
         self.ensure_not_poisoned()?;
-        assert!(self.waiting.is_none(), "a save while another waits for disk space");
+        assert!(self.is_idle(), "a save while another is under way");
+        self.wait()?;
         let first_index =
             save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         for (entry, index) in save.entries.iter().zip(first_index.0..) {
@@ -353,7 +371,8 @@ impl Store {
         let entries_len = save.entries.iter().map(EntryMeta::encoded_len).sum::<usize>() as u64;
         let is_too_long = u64::from(BATCH_BODY_LEN_MAX) < entries_len;
         if is_too_long || self.can_write_now(batch::padded_len(entries_len)) {
-            return self.write_save(save);
+            self.write_save(save)?;
+            return Ok(self.status_of_save());
         }
         let mut entries = Cache::default();
         for entry in &save.entries {
@@ -374,7 +393,7 @@ impl Store {
         Ok(SaveStatus::Pending)
     }
 
-    fn write_save(&mut self, save: &Save) -> Result<SaveStatus, StoreError> {
+    fn write_save(&mut self, save: &Save) -> Result<(), StoreError> {
         let first_index =
             save.entries.first().map_or(self.written_last().next(), |entry| entry.index);
         let fields = BatchFields {
@@ -384,69 +403,47 @@ impl Store {
             hard_state: save.hard_state,
             commit_index: save.commit_index,
         };
-        let entry_count = save.entries.len();
-        let status = self.poison_on_error(|store| store.write_batch(&fields, entry_count))?;
-        let waited = self.waiting.take();
-        if let Some(last) = save.entries.last() {
-            let newer_staged = self.cache.last().is_some_and(|staged| last.index < staged);
-            self.unsaved = match waited {
-                Some(waited) => waited.restaged,
-                None => newer_staged.then(|| last.index.next()),
-            };
-            self.cache.shrink(self.cache_bytes, self.first_unsaved());
-        }
-        self.sealed = entry_count == 0 && self.hard_state == save.hard_state;
-        self.hard_state = save.hard_state;
-        self.commit_index = save.commit_index;
-        Ok(match status {
-            SyncStatus::Done => self.synced().map(|()| SaveStatus::Synced)?,
-            SyncStatus::Pending => {
-                self.pending = Some(save.id);
-                SaveStatus::Pending
+        self.step(|store| {
+            store.put_batch(&fields, save.entries.len())?;
+            let waited = store.waiting.take();
+            if let Some(last) = save.entries.last() {
+                let newer_staged = store.cache.last().is_some_and(|staged| last.index < staged);
+                store.unsaved = match waited {
+                    Some(waited) => waited.restaged,
+                    None => newer_staged.then(|| last.index.next()),
+                };
+                store.syncing_from = Some(first_index);
             }
-        })
-    }
-
-    /// Returns the id of the pending save once it is durable. A save that has waited for the next
-    /// segment is written here.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the write or sync has failed, and [`StoreError::Poisoned`] after an
-    /// earlier failure.
-    pub fn poll_saved(&mut self) -> Result<Option<SaveId>, StoreError> {
-        if self.can_resume_save() {
-            let save = self
-                .waiting
-                .as_ref()
-                .map(|waiting| waiting.save.clone())
-                .expect("it waits for disk space");
-            return Ok((self.write_save(&save)? == SaveStatus::Synced).then_some(save.id));
-        }
-        if self.pending.is_none() && !self.poisoned {
-            return Ok(None);
-        }
-        let finished = self.poison_on_error(|store| {
-            let name = store.current.header.name;
-            store.disk.sync_finished().map_err(io_error(name, "write or sync"))
+            store.sealed = save.entries.is_empty() && store.hard_state == save.hard_state;
+            store.hard_state = save.hard_state;
+            store.commit_index = save.commit_index;
+            store.pending = Some(save.id);
+            store.note_vote();
+            Ok(())
         })?;
-        let Some(id) = self.pending.take_if(|_| finished) else { return Ok(None) };
-        self.synced().map(|()| Some(id))
+        if self.is_busy() && self.used <= SEGMENT_START_LEN + self.last_batch_len {
+            self.coverage.mark("the first batch of a segment is not durable yet");
+        }
+        Ok(())
     }
 
-    fn synced(&mut self) -> Result<(), StoreError> {
-        self.last_sync_us = self.disk.last_sync_us();
-        self.record_vote()
+    /// Returns whether the save that was just started is durable already, and then counts it as
+    /// reported.
+    fn status_of_save(&mut self) -> SaveStatus {
+        self.saved.take().map_or(SaveStatus::Pending, |_| SaveStatus::Synced)
     }
 
-    /// Whether a save is written, and not reported by `poll_saved` yet.
-    pub fn is_syncing(&self) -> bool {
-        self.pending.is_some()
+    /// Whether `poll_saved` would report or start a save, even if no further request completed.
+    pub fn has_save_to_poll(&self) -> bool {
+        self.saved.is_some() || self.can_resume_save()
     }
 
     /// Whether a save that waits for the next segment could be written now: call `poll_saved`.
     pub fn can_resume_save(&self) -> bool {
-        !self.poisoned && self.waiting.is_some() && self.can_write_now(self.next_batch_len())
+        !self.poisoned
+            && !self.is_busy()
+            && self.waiting.is_some()
+            && self.can_write_now(self.next_batch_len())
     }
 
     /// Returns whether `seal` should be called now. It appends an empty batch, which proves to
@@ -459,8 +456,8 @@ impl Store {
             && (!self.no_space || self.fits(batch::padded_len(0)))
     }
 
-    /// Writes and syncs the seal, an empty batch that repeats the hard state. It proves that the
-    /// batch before it was synced.
+    /// Writes the seal, an empty batch that repeats the hard state, and waits for its sync. It
+    /// proves that the batch before it was synced.
     ///
     /// Does nothing if the seal needs a new segment and the disk is full.
     ///
@@ -477,28 +474,25 @@ impl Store {
         if !self.ensure_writable(batch::padded_len(0))? {
             return Ok(());
         }
-        self.poison_on_error(|store| {
-            assert!(
-                store.pending.is_none() && store.waiting.is_none(),
-                "a seal while a save is under way"
-            );
-            store.put_batch(&fields, 0)?;
-            store.current.file.sync().map_err(io_error(store.current.header.name, "sync"))
+        self.step(|store| {
+            assert!(store.is_idle(), "a seal while a save is under way");
+            store.put_batch(&fields, 0)
         })?;
+        self.wait()?;
         self.sealed = true;
         Ok(())
     }
 
-    /// Returns whether another step of creating and zero-filling the next segment file is due. Call
-    /// `prepare_slice` once per turn while it does.
+    /// Returns whether `prepare_slice` is due: another step of creating and zero-filling the next
+    /// segment file.
     pub fn needs_prepare(&self) -> bool {
-        self.pending.is_none()
+        !self.is_busy()
             && !self.poisoned
             && self.spare.is_behind(self.used, self.current.header.size)
     }
 
-    /// Whether the next `prepare_slice` makes a sync.
-    pub fn prepare_will_sync(&self) -> bool {
+    /// Whether the next `prepare_slice` starts a sync.
+    fn prepare_will_sync(&self) -> bool {
         self.can_recycle() || !self.spare.is_filling()
     }
 
@@ -513,10 +507,10 @@ impl Store {
         if !self.needs_prepare() && !self.poisoned {
             return Ok(());
         }
-        self.with_spare(|store| store.advance_spare(store.last_batch_len)).map(drop)
+        self.advance_spare(self.last_batch_len).map(drop)
     }
 
-    /// Takes one step, with one sync, towards switching to the next segment, if the current one is
+    /// Takes one step towards switching to the next segment, if the current one is
     /// full or damaged. Returns false if there is no need, or if the disk is full.
     ///
     /// # Errors
@@ -524,10 +518,14 @@ impl Store {
     /// [`StoreError::Io`] if the segment or `promised` cannot be written, and
     /// [`StoreError::Poisoned`] after an earlier failure.
     pub fn segment_step(&mut self) -> Result<bool, StoreError> {
-        let batch_len = self.next_batch_len();
-        let must_leave = !self.can_write_now(batch_len)
+        Ok(self.needs_segment() && self.next_segment_step(self.next_batch_len())?)
+    }
+
+    /// Whether `segment_step` is due.
+    pub fn needs_segment(&self) -> bool {
+        let must_leave = !self.can_write_now(self.next_batch_len())
             || self.repairs.leaving == Some(self.current.header.name);
-        Ok(must_leave && self.pending.is_none() && self.next_segment_step(batch_len)?)
+        must_leave && !self.is_busy()
     }
 
     /// Whether the disk was full when the next segment was last prepared. Refuse writes then: once
@@ -547,90 +545,12 @@ impl Store {
         self.waiting.as_ref().is_some_and(|waiting| waiting.found_disk_full)
     }
 
-    /// Appends the encoded entries `first..=last` to `out`, from memory or disk.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Corrupt`] if an entry is damaged on disk, which leaves the store usable.
-    /// Reading from disk can also fail with [`StoreError::Io`] or [`StoreError::Poisoned`].
-    ///
-    /// # Panics
-    ///
-    /// If the range is not within the log.
-    pub fn read(&mut self, first: Index, last: Index, out: &mut Vec<u8>) -> Result<(), StoreError> {
-        self.assert_present(first, last);
-        for index in first.0..=last.0 {
-            out.extend_from_slice(self.get_or_load(Index(index), last, READ_LEN_MAX)?);
-        }
-        Ok(())
-    }
-
-    /// Returns the encoded entries `first..=last`. They are not copied unless some were evicted.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Store::read`].
-    ///
-    /// # Panics
-    ///
-    /// If the range is not within the log.
-    pub fn entries(&mut self, first: Index, last: Index) -> Result<Cow<'_, [u8]>, StoreError> {
-        self.assert_present(first, last);
-        let mut copy = Vec::new();
-        if self.cache.range(first, last).is_none() {
-            self.read(first, last, &mut copy)?;
-        }
-        Ok(self.cache.range(first, last).map_or(Cow::Owned(copy), Cow::Borrowed))
-    }
-
-    /// Returns one encoded entry. It reads ahead, since entries are usually requested in order.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Store::read`].
-    ///
-    /// # Panics
-    ///
-    /// If `index` is not in the log.
-    pub fn entry(&mut self, index: Index) -> Result<&[u8], StoreError> {
-        self.assert_present(index, index);
-        self.get_or_load(index, self.last_index(), READ_AHEAD_LEN_MAX)
-    }
-
-    /// Brings the entries from `first` on into memory, with one read of about `len` bytes, or of as
-    /// many as `entry` would read.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`Store::read`].
-    ///
-    /// # Panics
-    ///
-    /// If `first` is not in the log.
-    pub fn read_ahead(&mut self, first: Index, len: u64) -> Result<(), StoreError> {
-        self.assert_present(first, first);
-        let len_max = usize::try_from(len).unwrap_or(usize::MAX).max(READ_AHEAD_LEN_MAX);
-        self.get_or_load(first, self.last_index(), len_max).map(drop)
-    }
-
-    /// Returns which entries `entry` and `entries` can provide without reading the disk.
-    pub fn in_memory(&self) -> InMemory {
-        let newest = self.cache.indexes();
-        let newest_from = if newest.is_empty() { self.last_index().next() } else { newest.start };
-        InMemory { newest_from, loaded: self.loaded.indexes() }
-    }
-
     /// Returns whether the written entry at `index` is known to have other bytes than `encoded`.
     /// It compares checksums, and reads nothing.
     pub fn differs(&self, index: Index, encoded: &[u8]) -> bool {
         let is_written =
             self.base.index < index && index <= self.written_last() && index < self.first_unsaved();
         is_written && self.places[self.position(index)].crc != crc32c::crc32c(encoded)
-    }
-
-    /// Returns one encoded entry, if it is in memory.
-    fn cached_entry(&self, index: Index) -> Option<&[u8]> {
-        self.cache.get(index).or_else(|| self.loaded.get(index))
     }
 
     /// Moves the coverage marks hit since the last call to `out`.
@@ -648,18 +568,12 @@ impl Store {
         self.last_batch_len
     }
 
-    /// Duration of the sync of the last save, in microseconds. Before the first save it is that of
-    /// a sync of the recovery.
-    pub fn last_sync_us(&self) -> u64 {
-        self.last_sync_us
+    /// Duration of the synced write of the last batch, in microseconds.
+    pub fn last_save_us(&self) -> u64 {
+        self.last_save_us
     }
 
-    /// Duration of the last sync of any kind, in microseconds.
-    pub fn last_disk_sync_us(&self) -> u64 {
-        self.disk.last_sync_us()
-    }
-
-    /// Returns the count, size and duration of the calls to the disk so far.
+    /// Returns the count and size of the calls to the disk so far, and how long they have blocked.
     pub fn disk_usage(&self) -> DiskUsage {
         self.disk.usage()
     }
@@ -711,22 +625,13 @@ impl Store {
         self.unsaved.unwrap_or(Index(u64::MAX))
     }
 
-    fn write_batch(
-        &mut self,
-        fields: &BatchFields,
-        entry_count: usize,
-    ) -> Result<SyncStatus, StoreError> {
-        assert!(self.pending.is_none(), "a save while another is under way");
-        self.put_batch(fields, entry_count)?;
-        let status =
-            self.current.file.start_sync().map_err(io_error(self.current.header.name, "sync"))?;
-        if status == SyncStatus::Pending && self.used <= SEGMENT_START_LEN + self.last_batch_len {
-            self.coverage.mark("the first batch of a segment is not durable yet");
-        }
-        Ok(status)
+    /// Returns the first entry that must stay in memory, because the disk may not have it yet.
+    fn first_kept(&self) -> Index {
+        self.syncing_from.map_or(self.first_unsaved(), |first| first.min(self.first_unsaved()))
     }
 
-    /// Writes a batch, in the next segment if it does not fit into the current one.
+    /// Starts to write a batch into the current segment, which must have room for it. A batch that
+    /// installs a snapshot is left to `follow_up`.
     fn put_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<(), StoreError> {
         // A deferred save has its own copy of its entries.
         let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
@@ -747,29 +652,23 @@ impl Store {
         );
 
         let batch_len = batch::padded_len(body_len);
-        if !self.fits(batch_len) {
-            self.roll(batch_len)?;
-        }
-        // All callers have waited for this, except `open` when it finishes an installation.
-        while !self.is_segment_recorded() {
-            self.record_step()?;
-        }
+        assert!(self.can_write_now(batch_len), "a batch of {batch_len} bytes has no room");
         let name = self.current.header.name;
-        let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
-        let entries = source
-            .range(fields.first_index, last_index)
-            .expect("they were staged, and are not saved yet");
-        self.current
-            .write_batch(self.used, fields, count, entries)
-            .map_err(io_error(name, "write"))?;
-
-        // The batch is written. Forget the entries that it replaces, and note where its own are.
         if fields.kind == BatchKind::Base {
+            self.unwritten_base = Some((self.used, *fields));
             self.reset_log(EntryId {
                 index: fields.first_index.prev(),
                 term: fields.last_entry_term,
             });
+        } else {
+            let entries = source
+                .range(fields.first_index, last_index)
+                .expect("they were staged, and are not saved yet");
+            self.current.write_batch(self.used, fields, count, entries);
+            self.expect(Job::Batch);
         }
+
+        // Forget the entries that the batch replaces, and note where its own are.
         let covered = self.snapshots.newest().map_or(Index(0), |newest| newest.meta.last.index);
         for (replaced, index) in
             self.places.drain(self.position(fields.first_index)..).zip(fields.first_index.0..)
@@ -818,33 +717,38 @@ impl Store {
         batch::padded_len(self.waiting.as_ref().map_or(0, |waiting| waiting.entries_len))
     }
 
-    /// Switches to the next segment if a batch of this length needs it, with as many syncs as that
+    /// Switches to the next segment if a batch of this length needs it, with as many steps as that
     /// takes. Returns false if the disk is full.
     fn ensure_writable(&mut self, batch_len: u64) -> Result<bool, StoreError> {
         while !self.can_write_now(batch_len) && self.next_segment_step(batch_len)? {}
         Ok(self.can_write_now(batch_len))
     }
 
-    /// Takes the next step of switching to a new segment that can hold a batch of this length. Each
-    /// step makes one sync: it prepares the file, writes its header, or names it in the metadata
-    /// file `promised`. Returns false if the disk is full.
+    /// Takes the next step of switching to a new segment that can hold a batch of this length: it
+    /// prepares the file, writes its header, or names it in the metadata file `promised`. Returns
+    /// false if the disk is full.
     fn next_segment_step(&mut self, batch_len: u64) -> Result<bool, StoreError> {
         if !self.is_segment_recorded() {
             return self.record_step().map(|()| true);
         }
-        let capacity = self.next_segment_capacity(batch_len);
-        if !self.with_spare(|store| store.spare.reserve(&mut *store.disk, capacity))? {
-            return Ok(false);
-        }
+        let name = self.spare.name;
+        self.step(|store| {
+            let capacity = store.next_segment_capacity(batch_len);
+            store.spare.reserve(&mut *store.disk, capacity).map_err(io_error(name, "preparing"))
+        })?;
         if self.spare.is_ready() {
-            return self.poison_on_error(|store| store.roll(batch_len)).map(|()| true);
+            return self.step(|store| {
+                store.roll();
+                Ok(true)
+            });
         }
-        self.with_spare(|store| {
-            while !store.prepare_will_sync() {
-                store.advance_spare(batch_len)?;
+        // A save waits, so the file is only allocated, and not filled with zeros.
+        while !self.prepare_will_sync() {
+            if !self.advance_spare(batch_len.max(LONG_BATCH_LEN))? {
+                return Ok(false);
             }
-            store.advance_spare(batch_len)
-        })
+        }
+        self.advance_spare(batch_len)
     }
 
     /// Returns the capacity that the next segment should have, if this batch does not fit into the
@@ -864,42 +768,40 @@ impl Store {
         self.free.count() > 0 && self.spare.is_replaceable(self.segment_len)
     }
 
-    fn advance_spare(&mut self, batch_len: u64) -> io::Result<()> {
-        if !self.can_recycle() {
-            return self.spare.prepare_slice(&mut *self.disk, batch_len);
-        }
-        self.coverage.mark("a segment is recycled");
-        self.spare.recycle(&mut *self.disk, &mut self.free)
+    /// Takes one step of preparing the next segment. Returns false if the disk is full.
+    fn advance_spare(&mut self, batch_len: u64) -> Result<bool, StoreError> {
+        self.step(|store| {
+            let kind = if store.prepare_will_sync() { DiskCall::Sync } else { DiskCall::Write };
+            let started = if store.can_recycle() {
+                store.coverage.mark("a segment is recycled");
+                store.spare.recycle(&mut *store.disk, &mut store.free)
+            } else {
+                store.spare.prepare_slice(&mut *store.disk, batch_len)
+            };
+            store.expect(Job::Spare(kind));
+            if store.is_busy() { Ok(()) } else { store.note_space(started) }
+        })?;
+        Ok(self.is_busy() || !self.no_space)
     }
 
-    /// Runs `act`, which prepares the next segment. A full disk is no error, but sets `no_space`
-    /// and returns false.
-    fn with_spare(
-        &mut self,
-        act: impl FnOnce(&mut Store) -> io::Result<()>,
-    ) -> Result<bool, StoreError> {
-        let name = self.spare.name;
-        self.no_space = self.poison_on_error(|store| match act(store) {
-            Err(error) if is_no_space(&error) => Ok(true),
-            done => done.map(|()| false).map_err(io_error(name, "preparing")),
-        })?;
+    /// Takes the result of a step of preparing the next segment. A full disk is no error, but sets
+    /// `no_space`.
+    fn note_space(&mut self, result: io::Result<()>) -> Result<(), StoreError> {
+        self.no_space = result.as_ref().is_err_and(is_no_space);
         if let Some(waiting) = &mut self.waiting {
             waiting.found_disk_full |= self.no_space;
         }
-        Ok(!self.no_space)
+        if self.no_space { Ok(()) } else { result.map_err(io_error(self.spare.name, "preparing")) }
     }
 
-    /// Switches to the next segment. The metadata file `promised` must name that segment before
-    /// another batch is written.
-    fn roll(&mut self, batch_len: u64) -> Result<(), StoreError> {
-        let name = self.spare.name;
-        self.spare.make_ready(&mut *self.disk, batch_len).map_err(io_error(name, "preparing"))?;
+    /// Starts to switch to the next segment, which must be ready. The metadata file `promised` must
+    /// name that segment before another batch is written.
+    fn roll(&mut self) {
         let salt = Salt::derive(self.identity.disk_id, self.promised.sequence);
-        self.current = self
-            .spare
-            .begin(self.identity.cluster_id, salt, &self.empty_batch())
-            .map_err(io_error(name, "write"))?;
+        self.current = self.spare.begin(self.identity.cluster_id, salt, &self.empty_batch());
+        self.expect_sync(&self.current.header.name.path(), "write or sync");
         self.spare = Spare::after(&self.current.header, self.segment_len);
+        self.no_space = false;
         self.used = SEGMENT_START_LEN;
         let segment = self.current.header;
         let offset = self.used;
@@ -907,102 +809,11 @@ impl Store {
             promised.segment = segment;
             promised.offset = offset;
         });
-        Ok(())
-    }
-
-    fn assert_present(&self, first: Index, last: Index) {
-        let base = self.base.index;
-        let end = self.last_index();
-        assert!(
-            base < first && last <= end,
-            "entries {first} to {last} were asked for, the log has those behind {base} up to {end}"
-        );
     }
 
     /// The position of an entry in `places`.
     fn position(&self, index: Index) -> usize {
         usize::try_from(index.0 - self.base.index.0 - 1).expect("a position in a queue in memory")
-    }
-
-    /// Returns an encoded entry. If it is not in memory, loads it together with its successors, up
-    /// to `last` and up to `len_max` bytes of its segment.
-    fn get_or_load(
-        &mut self,
-        index: Index,
-        last: Index,
-        len_max: usize,
-    ) -> Result<&[u8], StoreError> {
-        if self.cached_entry(index).is_none() {
-            let place = |index| self.places[self.position(index)];
-            let first = place(index);
-            let later = (index.0 + 1..=last.0)
-                .map(Index)
-                .take_while(|index| self.cache.get(*index).is_none())
-                .map(place);
-            let near = later.take_while(|later| {
-                later.segment() == first.segment() && later.range_from(&first).end <= len_max
-            });
-            let places: Vec<Place> = std::iter::once(first).chain(near).collect();
-            self.poison_on_error(|store| store.load(index, &places))?;
-        }
-        if self.cached_entry(index).is_none() {
-            return Err(self.unreadable(index));
-        }
-        Ok(self.cached_entry(index).expect("it was just loaded"))
-    }
-
-    /// Loads entries of one segment with one read, up to the first damaged one. Headers of batches
-    /// may lie between them.
-    fn load(&mut self, first: Index, places: &[Place]) -> Result<(), StoreError> {
-        self.loaded.clear();
-        let segment = places[0].segment();
-        let offset = places[0].offset();
-        let len = places[places.len() - 1].range_from(&places[0]).end;
-        let bytes = match self.replay_cache.get(segment, offset, len) {
-            Some(bytes) => bytes,
-            None => &self.read_segment(segment, offset, len).map_err(io_error(segment, "read"))?,
-        };
-        for (place, index) in places.iter().zip(first.0..) {
-            match bytes.get(place.range_from(&places[0])) {
-                Some(encoded) if crc32c::crc32c(encoded) == place.crc => {
-                    self.loaded.put(Index(index), &[encoded])
-                }
-                _ => break,
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads `len` bytes of a segment from disk, bypassing the replay cache. Missing or unreadable
-    /// bytes are returned as zeros, as in recovery, so a truncation that removed only zeros is
-    /// harmless.
-    fn read_segment(
-        &mut self,
-        segment: SegmentName,
-        offset: u64,
-        len: usize,
-    ) -> io::Result<Vec<u8>> {
-        let file = match self.reader.take() {
-            _ if segment == self.current.header.name => &self.current.file,
-            Some(reader) if reader.segment == segment => &self.reader.insert(reader).file,
-            _ => match self.disk.open(&segment.path()) {
-                Err(error) if is_lost(&error) => return Ok(vec![0; len]),
-                file => &self.reader.insert(SegmentReader { segment, file: file? }).file,
-            },
-        };
-        let mut bytes = Vec::new();
-        salvage_file(&**file, offset, len as u64, &mut bytes)?;
-        bytes.resize(len, 0);
-        Ok(bytes)
-    }
-
-    /// Notes a damaged entry for the repair, and returns its error.
-    fn unreadable(&mut self, index: Index) -> StoreError {
-        let place = self.places[self.position(index)];
-        let error = StoreError::Corrupt { segment: place.segment(), offset: place.offset(), index };
-        self.repairs.entry = self.repairs.entry.max(index);
-        self.repairs.found_in_log(place.segment(), error.to_string());
-        error
     }
 
     fn ensure_not_poisoned(&self) -> Result<(), StoreError> {

@@ -1,6 +1,6 @@
 //! The event loop around the node: one thread, one poll. `node::turn` has the order of a turn,
-//! `environment` its steps on sockets. The loop blocks only in the poll and for the disk. Name
-//! lookups run on another thread.
+//! `environment` its steps on sockets. The loop waits only in the poll, which the disk ends like a
+//! socket. Name lookups run on another thread.
 
 pub(crate) mod admission; // from a new connection to a known peer or client
 mod buffers; // the memory of clients' buffers
@@ -30,6 +30,7 @@ mod work_queues; // connections to read, to send on and to close
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 pub(crate) use admission::certificates::{Certificates, TlsMode};
@@ -78,10 +79,13 @@ const PEER_LISTENER: Token = Token(1);
 const HTTP_LISTENER: Token = Token(2);
 const SIGNALS: Token = Token(3);
 const WAKER: Token = Token(4);
+const DISK: Token = Token(5);
 
 /// Everything that a `Server` is built from.
 pub(crate) struct Parts {
     pub(crate) node: Node,
+    /// The descriptor that signals the end of each request to the disk, or `None` without AIO.
+    pub(crate) completions: Option<OwnedFd>,
     pub(crate) cluster_id: ClusterId,
     /// The listeners for clients, for peers and optionally for HTTP, in this order.
     pub(crate) listeners: Vec<Listener>,
@@ -126,7 +130,9 @@ pub(crate) struct Inviter {
 /// A node with its sockets and its disk.
 pub(crate) struct Server {
     poll: Poll,
-    node: Node,
+    _completions: Option<OwnedFd>,
+    /// Whether the disk has completed a request since this turn began.
+    has_completion: bool,
     network: Network,
     links: Links,
     /// The listening sockets, indexed by their mio tokens.
@@ -173,12 +179,15 @@ pub(crate) struct Server {
     /// The member that has invited this node, whose data directory is still unused, to replace a
     /// lost member. Setting it stops the server.
     invited_by: Option<Inviter>,
+    /// It comes last, so that the sockets are closed before dropping it waits for the disk.
+    node: Node,
 }
 
 impl Server {
     pub(crate) fn new(parts: Parts) -> Result<Server, Halt> {
         let Parts {
             mut node,
+            completions,
             cluster_id,
             mut listeners,
             signals,
@@ -207,7 +216,7 @@ impl Server {
             );
         }
         let poll = Poll::new().or_exit(Exit::Io, || "cannot create a poll")?;
-        let registry = watch(&poll, &mut listeners, &signals)
+        let registry = watch(&poll, &mut listeners, &signals, completions.as_ref())
             .or_exit(Exit::Io, || "cannot watch the sockets")?;
         // Several steps of a turn may take this long each; together they must stay well below the
         // heartbeat interval.
@@ -225,6 +234,8 @@ impl Server {
         );
         let mut server = Server {
             poll,
+            _completions: completions,
+            has_completion: false,
             node,
             network,
             links,
@@ -302,7 +313,7 @@ impl Server {
     }
 
     fn until_next_turn(&self, now: Instant) -> Duration {
-        if self.network.has_work() || self.has_more_to_accept {
+        if self.network.has_work() || self.has_more_to_accept || self.has_completion {
             return Duration::ZERO;
         }
         let until_due = self
@@ -344,6 +355,7 @@ impl Server {
                 self.listeners[listener.0].pending = true
             }
             SIGNALS => self.take_signals(now),
+            DISK => self.has_completion = true,
             WAKER => {
                 while let Some(resolved) = self.resolver.take() {
                     self.links.resolved(&resolved.address, resolved.outcome, Instant::now());
@@ -721,13 +733,21 @@ impl Server {
     }
 }
 
-fn watch(poll: &Poll, listeners: &mut [Listener], signals: &Signals) -> io::Result<Registry> {
+fn watch(
+    poll: &Poll,
+    listeners: &mut [Listener],
+    signals: &Signals,
+    completions: Option<&OwnedFd>,
+) -> io::Result<Registry> {
     for (listener, token) in
         listeners.iter_mut().zip([CLIENT_LISTENER, PEER_LISTENER, HTTP_LISTENER])
     {
         poll.registry().register(&mut listener.socket, token, Interest::READABLE)?;
     }
     poll.registry().register(&mut SourceFd(&signals.raw_fd()), SIGNALS, Interest::READABLE)?;
+    if let Some(fd) = completions {
+        poll.registry().register(&mut SourceFd(&fd.as_raw_fd()), DISK, Interest::READABLE)?;
+    }
     poll.registry().try_clone()
 }
 

@@ -405,7 +405,7 @@ fn too_many_clients_are_refused_and_connected_ones_are_still_served() {
 #[test]
 fn a_node_without_free_descriptors_still_serves() {
     let dir = tempfile::tempdir_in(host::temp_dir()).unwrap();
-    let node = Node::start_by(&dir, with_descriptors(20));
+    let node = Node::start_by(&dir, with_descriptors(23));
     let mut first = Client::connect(&node);
     expect_done(first.put(b"k", b"v"));
     // It opens files to record how far its log reaches.

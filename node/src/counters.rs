@@ -19,8 +19,6 @@ pub struct Counters {
     older_sync_us: Histogram<u32>,
     syncs_since_us: u64,
     pub(crate) syncs: Buckets,
-    /// The total duration of all syncs.
-    pub syncs_us: u64,
     /// Entries in each save.
     pub(crate) batches: Buckets,
     /// Answered requests, by `RequestKind` and `Outcome`.
@@ -62,7 +60,6 @@ impl Counters {
             sync_us,
             syncs_since_us: now_us,
             syncs: Buckets::default(),
-            syncs_us: 0,
             batches: Buckets::default(),
             requests: Default::default(),
             latencies: Default::default(),

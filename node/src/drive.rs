@@ -14,6 +14,7 @@ use crate::error::{NodeError, TooOld};
 use crate::limits::{BACKLOG_WORK_MAX, HISTORY_BYTES_ON_FULL_DISK};
 use crate::node::Node;
 use crate::outbox::Outbox;
+use crate::replica::Replica;
 use crate::replica::digests::{Digests, Diverged};
 use crate::requests::pending::reply_work;
 use crate::requests::request_id::RequestId;
@@ -25,11 +26,10 @@ impl Node {
     pub fn has_work(&self) -> bool {
         let Node { state, replica, requests, .. } = self;
         replica.raft.has_ready()
-            || self.has_backlog() && !self.applying.is_spent()
+            || self.has_backlog() && !self.applying.is_spent() && !replica.lacks_next_entry(state)
             || requests.reads.has_ready() && !self.answering.is_spent()
             || replica.must_check_disk_space(state)
-            || replica.store.can_resume_save()
-            || replica.raft.has_postponed_save() && replica.saves_postponed_until_us().is_none()
+            || replica.store.has_save_to_poll()
             || requests.has_work(replica.clock.now_us)
             || self.is_transfer_over()
             || replica.announcements.has_new_addresses()
@@ -50,16 +50,16 @@ impl Node {
         let ready = self.take_ready()?;
         self.send_appends(&ready, outbox)?;
         self.requests.forwarding.send(outbox);
-        let sync_us = self.save(&ready, outbox)?;
-        self.send_promises(&ready, outbox);
+        self.save(&ready, outbox)?;
+        self.send_promises(outbox);
         self.apply_committed(outbox)?;
         if self.state.is_partial() {
             // Nothing may read the state until later turns have finished the entry.
-            return self.send_finished_replies(sync_us, outbox);
+            return self.send_finished_replies(outbox);
         }
         self.react_to_state(outbox)?;
         self.advance_snapshots(outbox)?;
-        self.send_replies(sync_us, outbox)
+        self.send_replies(outbox)
     }
 
     /// Returns the [work](crate::work), in units of about one copied byte, of applying entries and
@@ -80,7 +80,21 @@ impl Node {
         self.state.last_applied().index < self.apply_until
     }
 
-    /// Works on the files of the node, with one sync or read at most. Call it after each turn.
+    /// Goes on with the work whose request to the disk has completed. Call it at the beginning of
+    /// each turn.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk has failed. The node must then stop.
+    pub fn poll_disk(&mut self) -> Result<(), NodeError> {
+        if let Some(id) = self.replica.store.poll_saved()? {
+            self.saved(id);
+        }
+        self.replica.note_disk(&self.state);
+        Ok(())
+    }
+
+    /// Starts a step of work on the node's files, if the disk is free. Call it after each turn.
     ///
     /// # Errors
     ///
@@ -89,25 +103,61 @@ impl Node {
         Ok(self.replica.maintain(&self.state)?)
     }
 
-    /// Marks the whole log as synced before a clean stop, so that the next start can tell damage
-    /// from an interrupted write.
+    /// Saves the whole log and marks it as synced before a clean stop, so that the next start can
+    /// tell damage from an interrupted write. It waits for the disk.
     ///
     /// # Errors
     ///
     /// Fails if a write or sync fails.
     pub fn seal(&mut self) -> Result<(), NodeError> {
+        self.save_all()?;
         Ok(self.replica.store.close()?)
+    }
+
+    /// Saves what is not saved yet, and waits for that, as far as the disk has space. Nobody is
+    /// told, so it suits only a node that is about to exit.
+    fn save_all(&mut self) -> Result<(), NodeError> {
+        loop {
+            self.replica.store.wait()?;
+            self.poll_disk()?;
+            let Replica { raft, store, .. } = &mut self.replica;
+            raft.postpone_saves(false);
+            if let Some(save) = raft.take_ready().save {
+                if store.save(&save)? == SaveStatus::Synced {
+                    self.saved(save.id);
+                }
+            } else if !raft.has_outstanding_save()
+                || !store.is_busy() && (store.waits_for_space() || !store.segment_step()?)
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Sets whether a leader holds back its next save and appends, until it has read new writes.
+    pub(crate) fn await_clients(&mut self, awaits_clients: bool) {
+        self.replica.scheduler.awaits_clients = awaits_clients;
+        self.replica.postpone();
+    }
+
+    /// Waits until the next entry to apply is in memory. Returns false if there is none to read.
+    pub(crate) fn read_next_entry(&mut self) -> Result<bool, NodeError> {
+        let must_read = self.replica.lacks_next_entry(&self.state);
+        if must_read {
+            self.replica.store.entry(self.state.last_applied().index.next())?;
+        }
+        Ok(must_read)
     }
 
     /// Gives raft the inputs that have waited, and takes what it wants sent and saved.
     fn take_ready(&mut self) -> Result<Ready, NodeError> {
-        if let Some(id) = self.replica.store.poll_saved()? {
-            self.saved(id);
+        if self.replica.store.has_save_to_poll() {
+            self.poll_disk()?;
         }
         self.resume_after_transfer();
         self.start_reads();
-        self.replica.raft.set_in_memory(self.replica.store.in_memory());
-        self.replica.raft.postpone_saves(self.replica.saves_postponed_until_us().is_some());
+        self.replica.start_job_before_save(&self.state)?;
+        self.replica.note_disk(&self.state);
         Ok(self.replica.raft.take_ready())
     }
 
@@ -133,23 +183,21 @@ impl Node {
         Ok(())
     }
 
-    /// Writes hard state and entries as one batch, with one sync. Returns how long that took, in
-    /// microseconds.
-    fn save(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<u64, NodeError> {
-        let Some(save) = &ready.save else { return Ok(0) };
-        outbox.flush();
+    /// Starts to write hard state and entries as one synced batch.
+    fn save(&mut self, ready: &Ready, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+        let Some(save) = &ready.save else { return Ok(()) };
+        outbox.flush(); // the followers' disks should start, too
         self.replica.saving(save.entries.len() as u64);
         self.counters.batches.add(save.entries.len() as u64);
-        if self.replica.store.save(save)? == SaveStatus::Pending {
-            return Ok(0);
+        if self.replica.store.save(save)? == SaveStatus::Synced {
+            self.saved(save.id);
         }
-        self.saved(save.id);
-        Ok(self.replica.store.last_sync_us())
+        self.replica.note_disk(&self.state);
+        Ok(())
     }
 
     fn saved(&mut self, id: raft::SaveId) {
-        let sync_us = self.replica.store.last_sync_us();
-        self.counters.syncs_us += sync_us;
+        let sync_us = self.replica.store.last_save_us().saturating_sub(self.replica.timing.late_us);
         self.counters.synced(sync_us, self.replica.clock.now_us);
         self.replica.saved(id);
         self.role_may_have_changed();
@@ -157,7 +205,7 @@ impl Node {
 
     /// Sends the votes and acknowledgements that are on disk, and notes which entries and reads are
     /// ready.
-    fn send_promises(&mut self, ready: &Ready, outbox: &mut impl Outbox) {
+    fn send_promises(&mut self, outbox: &mut impl Outbox) {
         let released = self.replica.raft.take_released();
         for (to, message) in &released.promises {
             if matches!(message, Message::AppendReply { .. }) && self.is_backlog_full() {
@@ -165,7 +213,7 @@ impl Node {
             }
             outbox.send(*to, message, &[]);
         }
-        if ready.save.is_some() {
+        if !released.promises.is_empty() {
             outbox.flush(); // the leader need not wait while this node applies entries
         }
         self.confirm_reads(released.reads, released.reads_failed);
@@ -185,7 +233,7 @@ impl Node {
             .is_none()
     }
 
-    /// Applies the entries that are committed and saved, in log order, until this turn of the event
+    /// Applies the committed entries that are in memory, in log order, until this turn of the event
     /// loop has reached its limit of work. That may be in the middle of an entry.
     fn apply_committed(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.schedule_commit_update();
@@ -198,10 +246,11 @@ impl Node {
         let history = &self.state.keyspace.history;
         let added_max =
             history.added_bytes() + history.limit_bytes().max(HISTORY_BYTES_ON_FULL_DISK) / 4;
+        let in_memory = self.replica.store.in_memory();
         for index in (first.0..=last.0).map(Index) {
             let must_reply = added_max < self.state.keyspace.history.added_bytes()
                 && !self.requests.callers.is_empty();
-            if self.applying.is_spent() || must_reply || !self.may_fetch_entry(index) {
+            if self.applying.is_spent() || must_reply || !in_memory.contains(index) {
                 break;
             }
             let entry = self.replica.store.entry(index)?;
@@ -227,21 +276,9 @@ impl Node {
         }
         if first <= self.state.last_applied().index {
             outbox.all_applied();
-            self.replica.store.set_applied(self.state.last_applied().index);
             self.replica.evict(self.state.last_applied().index);
         }
         Ok(())
-    }
-
-    /// Returns whether this turn of the event loop has enough of its work allowance left to fetch
-    /// the log entry at `index`. Reading from disk is charged half of a full allowance, and some
-    /// must remain, so a turn reads only once.
-    fn may_fetch_entry(&mut self, index: Index) -> bool {
-        if !self.replica.store.in_memory().contains(index) {
-            let read_work = self.replica.config.bounds.turn_work_max / 2;
-            self.applying.allow(self.applying.left().saturating_sub(read_work));
-        }
-        !self.applying.is_spent()
     }
 
     /// Acts on the newly applied state: expires leases, releases reads, and informs peers.
@@ -249,8 +286,8 @@ impl Node {
         self.replica.expire_leases(&self.state);
         self.replica.fit_history(&self.state);
         self.replica.record_start(&self.state.members)?;
-        self.replica.update_roster(&self.state);
         self.all_applied();
+        self.replica.update_roster(&self.state);
         self.compare_digests(outbox)?;
         self.replica.announcements.send_new_addresses(&self.state.members, outbox);
         Ok(())
@@ -271,9 +308,8 @@ impl Node {
         Ok(())
     }
 
-    /// Answers clients. The clock stands still during a pass, so the latencies that are counted
-    /// include `sync_us`.
-    fn send_replies(&mut self, sync_us: u64, outbox: &mut impl Outbox) -> Result<(), NodeError> {
+    /// Answers clients.
+    fn send_replies(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.end_denied_reads();
         let claims = self.state.keyspace.locks.take_changed();
         self.claims_changed(&claims);
@@ -283,7 +319,7 @@ impl Node {
             self.state.last_applied().index,
             self.replica.clock.now_us,
         );
-        self.send_finished_replies(sync_us, outbox)?;
+        self.send_finished_replies(outbox)?;
         let work = |node: &Node| node.state.keyspace.work.done() + node.requests.shares.work.done();
         while !self.answering.is_spent()
             && let Some(read) = self.requests.reads.pop_ready()
@@ -293,7 +329,7 @@ impl Node {
                 self.answer(read, |client| outbox.free_capacity(client))?
             {
                 self.state.check_memory()?;
-                self.send_reply(&request, reply, self.replica.clock.now_us + sync_us, outbox);
+                self.send_reply(&request, reply, outbox);
                 self.answering.add(REQUEST_WORK);
             }
             self.answering.add(work(self) - work_before);
@@ -302,29 +338,18 @@ impl Node {
     }
 
     /// Sends the replies and audit records that are complete, without reading the state.
-    fn send_finished_replies(
-        &mut self,
-        sync_us: u64,
-        outbox: &mut impl Outbox,
-    ) -> Result<(), NodeError> {
+    fn send_finished_replies(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.state.check_memory()?;
-        let now_us = self.replica.clock.now_us + sync_us;
         for record in self.requests.audit.take() {
             outbox.audited(record);
         }
         for (request, reply) in self.requests.take_replies() {
-            self.send_reply(&request, reply, now_us, outbox);
+            self.send_reply(&request, reply, outbox);
         }
         Ok(())
     }
 
-    fn send_reply(
-        &mut self,
-        request: &RequestId,
-        reply: Reply,
-        now_us: u64,
-        outbox: &mut impl Outbox,
-    ) {
+    fn send_reply(&mut self, request: &RequestId, reply: Reply, outbox: &mut impl Outbox) {
         self.requests.shares.charge(request.account(), reply_work(&reply));
         match request.caller.via {
             Some(follower) => outbox.send_auxiliary(
@@ -332,7 +357,7 @@ impl Node {
                 &PeerFrame::ForwardReply { id: request.request_id, reply },
             ),
             None => {
-                self.counters.replied(request, &reply, now_us);
+                self.counters.replied(request, &reply, self.replica.clock.now_us);
                 outbox.reply(request.client, request.request_id, &reply);
                 self.requests.recycle(reply);
             }

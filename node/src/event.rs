@@ -89,6 +89,11 @@ pub enum Event {
         own_us: u64,
         their_us: u64,
     },
+    /// This leader hands over to `to`, because its disk has not answered for `stalled_us`.
+    StalledLeader {
+        to: NodeId,
+        stalled_us: u64,
+    },
     /// A connected peer is no longer accepted, because the log now records another disk id for it,
     /// or a later start of its process. Its connections must be closed in both directions. In the
     /// second case it can connect again, unless it runs on an old copy of its data.

@@ -148,7 +148,7 @@ impl Member {
             self.node.drive(&mut sent)?;
             if !self.node.has_work() {
                 self.node.maintain()?;
-                if !self.node.replica.bookkeeping.wants_turn {
+                if !self.node.replica.scheduler.wants_turn {
                     break;
                 }
             }

@@ -108,9 +108,9 @@ pub const ENDED_CACHES_MAX: usize = 1_024;
 /// other reads wait for a leader.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum bytes of writes that a leader has proposed and not applied. Further ones are queued,
-/// so the renewal of a lease waits behind at most this much. More would not reach the followers
-/// sooner.
+/// The maximum bytes of writes that a leader has proposed and not applied, and of those that wait
+/// for its next save. Further ones are queued, so the renewal of a lease waits behind at most this
+/// much. More would not reach the followers sooner.
 pub const PROPOSED_BYTES_MAX: usize = INFLIGHT_BYTES_MAX;
 
 /// The maximum expected work (in units of about one copied byte) of the writes that are proposed
@@ -133,12 +133,12 @@ pub const GATHER_US_MAX: u64 = 2_000;
 /// Bytes of entries in one append. A larger entry is sent alone.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// Appends in flight to one follower.
-pub const INFLIGHT_APPENDS_MAX: usize = 256;
+/// Appends in flight to one follower. It is so many that the limit of bytes decides: a follower
+/// whose disk stalls stays up to date for as long as it gets entries.
+pub const INFLIGHT_APPENDS_MAX: usize = 32_768;
 
-/// Bytes of entries in flight to one follower. They may become one batch and one sync there, and
-/// its replies to heartbeats and reads wait for that. A slow follower gets up to four times as
-/// many, or it would fall ever further behind.
+/// Bytes of entries in flight to one follower. They may wait in its memory, and become one batch
+/// there. A slow follower gets up to four times as many, or it would fall ever further behind.
 pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
 /// Capacity that an empty queue keeps. Long queues are freed, since the allocator cannot return the
@@ -325,14 +325,6 @@ pub const WATCH_COUNTED_US: u64 = 100_000;
 /// be read within a turn of the event loop.
 pub const PAGE_BYTES_MAX: usize = 256 << 10;
 
-/// The longest time for which a node postpones saving log entries while it waits for a client to
-/// request the next page of a long read. Waiting for a slower client would only delay the writers.
-pub(crate) const NEXT_PAGE_WAIT_US: u64 = 10_000;
-
-/// The longest total time for which one save of log entries is postponed in favour of long reads.
-/// It bounds how much they can delay the renewal of a lease, however slow the disk is.
-pub(crate) const SAVE_POSTPONED_US_MAX: u64 = 200_000;
-
 /// Backups that are read at the same time. Each may keep as many old values as the node has data.
 pub const BACKUPS_MAX: usize = 3;
 
@@ -394,10 +386,8 @@ pub(crate) const LINK_IDLE_US: u64 = 100_000;
 /// transfer's window still grows. A transfer may delay a client's request by about this much.
 pub(crate) const CHUNK_QUEUED_US_MAX: u64 = 10_000;
 
-/// The number of unsynced bytes of an incoming snapshot at which the receiver stops to sync them.
-/// Otherwise a transfer could run far ahead of a slow disk, and the final sync would take longer
-/// than the leader waits.
-pub(crate) const INCOMING_UNSYNCED_BYTES_MAX: u64 = 64 << 20;
+/// The number of snapshot chunks that one read from disk fetches.
+pub(crate) const CHUNKS_PER_READ: u64 = 8;
 
 /// The least time without progress after which a leader stops keeping a snapshot and entries for a
 /// follower. An installation takes about ten syncs, which may take a second each.
@@ -490,41 +480,18 @@ pub(crate) const FILES_MEASURED_EVERY_US: u64 = 100_000;
 /// starts the nodes one by one hardly waits.
 pub const BOOTSTRAP_RETRY_US: u64 = 1_000_000;
 
-/// Background disk work may take a node's time divided by this number. The share applies separately
-/// to syncs that can wait, to checking files for damage, and to reads for lagging followers.
-pub(crate) const BOOKKEEPING_TIME_PARTS: u64 = 10;
-
-/// Disk reads for a lagging follower may take the leader's time divided by this number, instead of
-/// by `BOOKKEEPING_TIME_PARTS`, while they do not keep ahead of new writes.
-pub(crate) const HURRIED_TIME_PARTS: u64 = 2;
-
-/// The maximum backlog, in bytes, of disk reads that lagging followers need to keep ahead of new
-/// writes. It bounds how long the leader goes on reading at a raised pace after writes have slowed
-/// down.
-pub(crate) const OWED_READ_BYTES_MAX: u64 = 2 << 20;
-
-/// The time without a client's request after which a leader's reads for lagging followers may use
-/// the disk fully.
-pub(crate) const CLIENTS_ACTIVE_US: u64 = 1_000_000;
+/// The least number of bytes that one read of the log fetches. On a disk with high latency, only
+/// long reads gain on the log.
+pub(crate) const READ_BYTES_MIN: u64 = 2 << 20;
 
 /// The time for which a node keeps in memory the entries that an archiver will ask for next, after
 /// its last request. An archiver asks several times in this period. The size of the store's entry
 /// cache still limits how many are kept.
 pub(crate) const LOG_READER_ACTIVE_US: u64 = 1_000_000;
 
-/// Disk reads for archivers may take at most one part in this many of a node's time. That is a
-/// larger share than for bookkeeping, because the entries must be read before log compaction
-/// deletes them.
-pub(crate) const LOG_READER_TIME_PARTS: u64 = 5;
-
-/// The number of log bytes that one disk read for an archiver fetches. It is enough for several
-/// replies, because on a disk with high latency an archiver can catch up only with long reads.
-pub(crate) const LOG_READER_READ_LEN: u64 = 1 << 20;
-
-/// The cap on the measured duration of a sync or read, when the pause before the next background
-/// disk operation is computed from it. Otherwise one stall of the disk would stop paced work for
-/// minutes.
-pub(crate) const PACING_SYNC_US_MAX: u64 = 2_000_000;
+/// The cap on the duration of a job's step, when the pause after it is computed. Otherwise one
+/// stall of the disk would stop the job for minutes.
+pub(crate) const PACED_STEP_US_MAX: u64 = 2_000_000;
 
 /// The time without a save after which the log counts as idle, and the node records on disk how far
 /// it is synced.
@@ -536,10 +503,6 @@ pub(crate) const IDLE_SYNCS: u64 = 4;
 
 /// The interval at which a node under load records how far its log is synced.
 pub(crate) const RECORD_BUSY_US: u64 = 1_000_000;
-
-/// The interval at which a busy node with a slow disk records how far its log is synced, as a
-/// multiple of the duration of a sync. That uses half of the time that background syncs may take.
-pub(crate) const RECORD_BUSY_SYNCS: u64 = 2 * BOOKKEEPING_TIME_PARTS;
 
 /// One day in microseconds. It is the longest pause between two checks of the files for damage, and
 /// the time for which a repair counts as recent.
@@ -568,13 +531,9 @@ pub(crate) const CLOCK_TOLERANCE_MS: u64 = 1_000;
 /// the rate at which NTP corrects a clock.
 pub(crate) const CLOCK_DRIFT_PARTS: u64 = 1_000;
 
-/// The time for which another voter must have been able to commit faster before the leader
-/// transfers leadership to it.
+/// The time for which a leader's disk must have been stalled, or another voter have been able to
+/// commit faster, before it transfers leadership.
 pub(crate) const SLOW_LEADER_US: u64 = 2_000_000;
-
-/// The least number of turns of its event loop in which a leader must find itself slow before it
-/// transfers leadership, because the timings of its peers are a few turns old.
-pub(crate) const SLOW_LEADER_TURNS: u64 = 8;
 
 /// The least gain in commit time that is worth a change of the leader.
 pub(crate) const SLOW_LEADER_MARGIN_US: u64 = 20_000;

@@ -38,7 +38,7 @@ pub struct Node {
     /// The progress of a planned stop, once one has begun.
     pub(crate) stop: Option<Stop>,
     pub counters: Counters,
-    /// The last entry that may be applied, because it is both committed and saved.
+    /// The last entry that may be applied, because it is committed.
     pub(crate) apply_until: Index,
     /// Counts the work (in units of about one copied byte) of applying entries, and limits it in
     /// each turn of the event loop.
@@ -191,6 +191,7 @@ impl Node {
         self.membership_handler().make_checked_changes();
         self.time_out_held_writes();
         self.abandon_forwarded(None);
+        self.fail_reads_behind_stall();
         self.requests.audit.tick(now_us);
         let is_cut_off = self.is_cut_off();
         self.replica.snapshot_handler().report_lag(is_cut_off);
@@ -208,17 +209,13 @@ impl Node {
 
     /// Returns the time at which the next turn is due, apart from ticks. It may be in the past.
     pub fn next_turn_us(&self) -> Option<u64> {
-        if self.has_work() || self.replica.bookkeeping.wants_turn {
+        if self.has_work() || self.replica.scheduler.wants_turn {
             Some(0)
         } else {
             let times_us = [
                 self.replica.tell_commit_at_us,
                 self.requests.shares.next_us(),
                 self.requests.watches.release_us(),
-                self.replica.next_read_us(),
-                self.replica
-                    .saves_postponed_until_us()
-                    .filter(|_| self.raft().has_postponed_save()),
             ];
             times_us.into_iter().flatten().min()
         }
@@ -227,9 +224,7 @@ impl Node {
     /// Returns how long to wait for more writes before the next `drive`, so that they share one
     /// sync (group commit). Returns `None` if no more are expected.
     pub fn gather_us(&self) -> Option<u64> {
-        // A postponed save gathers them anyway, and a page must not wait meanwhile.
-        let is_postponed = self.replica.saves_postponed_until_us().is_some();
-        (self.replica.expects_more_writes() && !is_postponed).then(|| self.replica.gather_us())
+        self.replica.expects_more_writes().then(|| self.replica.gather_us())
     }
 
     /// Accepts the greeting of a peer, whichever side dialled. Call it only after the first turn
@@ -288,7 +283,7 @@ impl Node {
             // Raft may have confirmed reads at an index that this node never applies. The client
             // can safely repeat them.
             let reply = self.not_leader();
-            self.requests.leader_changed(&reply);
+            self.requests.fail_confirmed_reads(&reply);
         }
         let is_elected = leading.is_some() && self.leading != leading;
         self.leading = leading;

@@ -17,8 +17,7 @@ pub trait Outbox {
     /// Sends an encoded `PeerFrame::Forward` on the connection for entries.
     fn forward(&mut self, _to: NodeId, _frame: &[u8]) {}
 
-    /// Sends buffered output now, because the node is about to wait for its disk, or has just done
-    /// so.
+    /// Sends buffered output now, because peers wait for it and the node has more to do.
     fn flush(&mut self);
     /// Returns the free capacity of a client's output buffer, in bytes. If this is less than
     /// `usize::MAX`, call `Node::client_drained` when it has changed.

@@ -254,7 +254,7 @@ impl Node {
 
     /// How long a peer may take to answer, for `PeerLinks::poll`.
     pub fn peer_timeout(&self, peer: NodeId) -> Duration {
-        Duration::from_micros(self.replica.peer_timeout_us(peer))
+        Duration::from_micros(self.replica.peer_silence_us(peer))
     }
 
     /// Checks that the holder of a certificate for `name` may greet as `node`. `is_node` says

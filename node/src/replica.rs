@@ -3,7 +3,6 @@
 //! installed.
 
 pub(crate) mod announcements; // disk ids and addresses that members announce
-mod bookkeeping; // the syncs that belong to no save
 pub(crate) mod clock; // cluster time
 mod clock_notes; // logs the jumps of the wall clock
 pub(crate) mod digests; // comparing the states of replicas
@@ -13,18 +12,17 @@ mod idempotency; // the limit and the expiry of idempotency keys
 mod integrity; // doubts about the log
 mod level; // the level of the cluster
 mod log_readers; // reads the log for archivers
-mod long_reads; // postpones saves for the pages of a list
-mod read_for_peers; // paces the reads for followers that are behind
+mod read_for_peers; // reads the disk for those that are behind
 pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
 mod samples; // the last durations of syncs or round trips
+mod scheduler; // who uses the disk next
 mod snapshots; // taking, sending and receiving snapshots
 mod succession; // when a leader hands over, and to whom
 mod timing; // measured timeouts
 mod wall_clock; // the time that a majority agrees with
 
 use announcements::{AnnouncedDisk, Announcements, last_start};
-use bookkeeping::Bookkeeping;
 use clock::ClusterClock;
 use clock_notes::BootTimes;
 use data::{Recovered, Store, StoreError};
@@ -32,13 +30,13 @@ use digests::Digests;
 use disk_space::Space;
 use history_limit::HistoryFit;
 use log_readers::LogReaders;
-use long_reads::LongReads;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryKind, Index, MembershipError, NodeId, ProposeError,
     Raft, SaveId,
 };
 use read_for_peers::PeerReads;
 use repair::Repairs;
+use scheduler::Scheduler;
 use snapshots::Snapshots;
 use succession::Succession;
 use timing::Timing;
@@ -71,10 +69,9 @@ pub struct Replica {
     pub(crate) repairs: Repairs,
     /// The time since which this process reports an election in spite of a cut.
     unverified_since_us: u64,
-    pub(crate) bookkeeping: Bookkeeping,
+    pub(crate) scheduler: Scheduler,
     pub(crate) peer_reads: PeerReads,
     log_readers: LogReaders,
-    pub(crate) long_reads: LongReads,
     pub(crate) snapshots: Snapshots,
     /// The last measurement of a nearly full disk. `None` if there is plenty of space, or it is
     /// unknown.
@@ -83,11 +80,10 @@ pub struct Replica {
     succession: Succession,
     /// Whether the last event has reported the disk as full.
     disk_full: bool,
-    /// Ticks since the last save began or ended. `None` until the first tick after that.
-    idle_ticks: Option<u32>,
+    /// The time at which the last save ended.
+    saved_us: u64,
     /// Entries in the last save.
     last_batch_count: u64,
-    last_save_us: u64,
     ticks_without_leader: u32,
     /// The last entry in which this leader has raised the cluster level (the version of operations
     /// and formats).
@@ -143,6 +139,7 @@ impl Replica {
                 membership: state.members.membership(),
             },
         );
+        let timing = Timing::new(config.tick_us);
         let last_entry_ms = recovered.last_time_ms.max(snapshot.time_ms);
         Replica {
             announcements: Announcements::new(config.hello(raft.term(), raft.log().last())),
@@ -153,21 +150,19 @@ impl Replica {
             wall_clock: WallClock::default(),
             boot_times: BootTimes::default(),
             digests: Digests::default(),
-            timing: Timing::default(),
+            timing,
             repairs: Repairs::default(),
             unverified_since_us: now_us,
-            bookkeeping: Bookkeeping::default(),
+            scheduler: Scheduler::default(),
             peer_reads: PeerReads::default(),
             log_readers: LogReaders::default(),
-            long_reads: LongReads::default(),
             snapshots: Snapshots::new(now_us),
             space: None,
             files_measured_us: 0,
             succession: Succession::default(),
             disk_full: false,
-            idle_ticks: Some(0),
+            saved_us: now_us,
             last_batch_count: 0,
-            last_save_us: 0,
             ticks_without_leader: 0,
             level_raised: EntryId::default(),
             last_expiry: EntryId::default(),
@@ -197,8 +192,6 @@ impl Replica {
         self.run_clock_if_serving();
         self.raft.tick(ticks);
         self.snapshots.tick(self.may_fill_links());
-        // The first ticks after a save may have passed during its sync.
-        self.idle_ticks = Some(self.idle_ticks.map_or(0, |idle| idle.saturating_add(ticks)));
         self.ticks_without_leader = if self.raft.leader().is_some() {
             0
         } else {
@@ -438,8 +431,12 @@ impl Replica {
     /// Installs a received snapshot, and resets everything that depended on the old state. Returns
     /// false if the disk is full.
     fn install_snapshot(&mut self, state: &mut State) -> Result<bool, StoreError> {
-        self.bookkeeping.has_synced = true;
-        let Some(event) = self.snapshot_handler().install(state)? else { return Ok(false) };
+        let installed = self.snapshot_handler().install(state)?;
+        self.note_disk(state);
+        let Some((event, saved)) = installed else { return Ok(false) };
+        if let Some(id) = saved {
+            self.saved(id);
+        }
         self.clock.entry(state.time_ms());
         self.repairs.is_roster_due = true;
         self.digests.restart();
@@ -454,24 +451,26 @@ impl Replica {
     // Saves.
 
     pub(crate) fn saved(&mut self, id: SaveId) {
-        self.idle_ticks = None;
+        self.saved_us = self.clock.now_us;
+        self.scheduler.is_jobs_turn = true;
         self.snapshot_handler().pace_snapshot();
-        self.owe_reads_for_save();
         self.raft.saved(id);
-        self.last_save_us = self.store.last_sync_us();
-        self.timing.synced(self.last_save_us, self.clock.now_us);
-        self.long_reads.saved(self.last_save_us, self.clock.now_us);
+        self.record_applied();
     }
 
     pub(crate) fn saving(&mut self, entry_count: u64) {
-        self.idle_ticks = None;
         self.last_batch_count = entry_count;
     }
 
+    /// Whether so many entries wait for a save that a leader should propose no more.
+    pub(crate) fn is_disk_behind(&self) -> bool {
+        limits::PROPOSED_BYTES_MAX <= self.raft.log().unsaved_bytes()
+    }
+
     /// Returns whether it may pay to wait for more writes to share the next sync: this node leads,
-    /// no save is running, and the last save had several entries.
+    /// its followers wait for entries, and the last save had several.
     pub(crate) fn expects_more_writes(&self) -> bool {
-        self.raft.is_leader() && !self.raft.has_outstanding_save() && self.last_batch_count > 1
+        self.raft.is_leader() && !self.is_saving_uncommitted() && self.last_batch_count > 1
     }
 
     /// Returns how long this leader should wait for more writes before it saves. That is half the
@@ -479,7 +478,7 @@ impl Replica {
     pub fn gather_us(&self) -> u64 {
         let count = self.raft.log().last_index().next().0 - self.raft.log().first_unsaved().0;
         let is_short = self.expects_more_writes() && (1..self.last_batch_count).contains(&count);
-        if is_short { (self.last_save_us / 2).min(limits::GATHER_US_MAX) } else { 0 }
+        if is_short { (self.store.last_save_us() / 2).min(limits::GATHER_US_MAX) } else { 0 }
     }
 
     // Peers.

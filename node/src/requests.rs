@@ -198,6 +198,7 @@ impl Node {
     /// of users who had used up their share of the turn.
     pub fn end_turn(&mut self, took_us: u64, now_us: u64) {
         self.allow_work(self.replica.config.bounds.turn_work_max);
+        self.replica.timing.late_us = took_us.saturating_sub(self.replica.config.tick_us);
         self.requests.shares.end_turn(took_us, now_us);
         let due: Vec<_> = self
             .requests

@@ -1,7 +1,9 @@
 //! The reply to a status request.
 
 use health::{Context, Finding, findings};
-use wire::client::status::{MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName};
+use wire::client::status::{
+    DiskStatus, MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName,
+};
 
 use crate::node::Node;
 use crate::state::members::MemberRef;
@@ -24,6 +26,8 @@ pub struct ProcessStatus {
     pub warnings: String,
     /// Whether lines have waited for seconds to be written to the audit log.
     pub audit_stalled: bool,
+    /// Whether the kernel refuses Linux AIO.
+    pub is_aio_refused: bool,
 }
 
 impl Node {
@@ -135,6 +139,10 @@ impl Node {
                     slows_writers_for: replica.snapshots.slows_writers_for(),
                 },
                 integrity: replica.log_integrity(),
+                disk: DiskStatus {
+                    stalled_ms: replica.stalled_us().unwrap_or(0) / 1000,
+                    is_aio_refused: process.is_aio_refused,
+                },
             },
         }
     }

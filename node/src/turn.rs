@@ -29,8 +29,8 @@ pub trait Environment {
     fn take_ticks(&mut self) -> u32;
     /// Passes the messages of peers to the node.
     fn read_peers(&mut self);
-    /// Reads everything that peers have sent while this process was paused, or waited for a slow
-    /// sync. An error ends the turn.
+    /// Reads everything that peers have sent while this process was paused, or blocked by its
+    /// disk. An error ends the turn.
     fn catch_up(&mut self) -> Result<(), Self::Error>;
     /// Passes the requests of clients to the node.
     fn read_clients(&mut self) -> Result<(), Self::Error>;
@@ -47,8 +47,8 @@ pub trait Environment {
     fn serve_connections(&mut self);
 }
 
-/// Runs one turn. The next is due when an input arrives, at the next tick, or at
-/// `Node::next_turn_us`.
+/// Runs one turn. The next is due when an input arrives, when the disk has completed a request, at
+/// the next tick, or at `Node::next_turn_us`.
 ///
 /// # Errors
 ///
@@ -61,6 +61,7 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
     let node = environment.node();
     node.pass_time(began_us);
     node.replica.note_clock(wall_ms, uptime, &node.state);
+    node.poll_disk()?;
     // Peers first: their messages and the ticks decide who leads, however busy the clients are.
     environment.read_peers();
     let ticks = environment.take_ticks();
@@ -71,9 +72,12 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
         let now_us = environment.now_us();
         environment.node().tick(ticks, now_us);
     }
-    // Replies to what is committed now must not wait for the sync of new requests.
+    // Clients get the replies to what is committed now, so that their next writes can join those
+    // that wait for a save.
+    environment.node().await_clients(true);
     drive_and_send(environment)?;
     environment.read_clients()?;
+    environment.node().await_clients(false);
     drive_and_send(environment)?;
     environment.serve_connections();
     let now_us = environment.now_us();
@@ -82,7 +86,7 @@ pub fn turn<E: Environment>(environment: &mut E) -> Result<(), E::Error> {
 }
 
 /// Drives the node until it has no work left and no entry is half applied. For the start and the
-/// stop of a process, when there are no inputs.
+/// stop of a process, when there are no inputs. It waits for reads, but not for saves.
 ///
 /// # Errors
 ///
@@ -91,11 +95,11 @@ pub fn finish_work(environment: &mut impl Environment) -> Result<(), NodeError> 
     read_wall_clock(environment);
     environment.node().allow_work(usize::MAX);
     loop {
-        environment.node().replica.long_reads.stop_waiting(); // no further request will be read
-        if !environment.has_work() {
+        if environment.has_work() {
+            drive_and_send(environment)?;
+        } else if !environment.node().read_next_entry()? {
             break;
         }
-        drive_and_send(environment)?;
     }
     let node = environment.node();
     node.allow_work(node.replica.config.bounds.turn_work_max);

@@ -121,6 +121,7 @@ impl SingleNode {
     /// Runs one turn of the node's event loop, and returns the work that it did.
     fn turn(&mut self) -> usize {
         let before = self.node.work_done();
+        self.node.poll_disk().expect("a disk without faults");
         self.node.drive(&mut self.replies).expect("a disk without faults");
         while self.node.has_work() && !self.node.state().is_partial() {
             self.node.drive(&mut self.replies).expect("a disk without faults");
@@ -139,17 +140,19 @@ const _: () = assert!(
 );
 
 #[test]
-fn the_wait_for_a_slow_sync_does_not_make_the_log_count_as_idle() {
-    let mut single = SingleNode::new(&FakeDisk::new());
-    single.put(1000, b"value");
-    single.drive();
-    let is_recorded = [50, 9, 1].map(|ticks| {
-        single.now_us += u64::from(ticks) * TICK_US;
-        single.node.tick(ticks, single.now_us);
-        single.node.maintain().expect("a disk without faults");
-        !single.node.store().has_unrecorded_reach()
-    });
-    assert_eq!(is_recorded, [false, false, true]);
+fn a_node_that_stops_during_the_sync_of_its_vote_also_saves_its_first_entry_as_leader() {
+    let disk = FakeDisk::new();
+    let config = common::init(&disk);
+    let stored = Stored::open(disk.clone(), &config.identity, Options::default(), config.level_max);
+    let mut node = Node::new(config, stored.unwrap(), 0).unwrap();
+    disk.hold_requests(true);
+    while !node.raft().has_unsaved_vote() {
+        node.tick(1, 0);
+    }
+    node.drive(&mut Replies::default()).unwrap();
+    node.seal().unwrap();
+    let log = node.raft().log();
+    assert_eq!((log.last().term, log.stable_index()), (node.raft().term(), log.last_index()));
 }
 
 #[test]
@@ -157,10 +160,10 @@ fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     let disk = FakeDisk::new();
     let mut node = SingleNode::new(&disk);
     let value = vec![b'v'; LONG_VALUE_LEN];
-    disk.hold_syncs(true);
+    disk.hold_requests(true);
     node.put(1000, &value);
     node.drive();
-    assert!(disk.sync_is_held(), "a save is under way");
+    assert!(disk.is_held(), "a save is under way");
     let offered = (WAITING_BYTES_MAX / LONG_VALUE_LEN) as u64 + 9;
     for number in 1001..1001 + offered {
         node.put(number, &value);
@@ -176,8 +179,8 @@ fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     assert_eq!(refused.len(), 10);
     assert!(node.node.raft().uncommitted_bytes() < PROPOSED_BYTES_MAX + value.len());
 
-    disk.hold_syncs(false);
-    disk.finish_sync();
+    disk.hold_requests(false);
+    disk.finish_request();
     node.drive();
     let mut done: Vec<u64> = node
         .replies
@@ -206,7 +209,7 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
     let disk = FakeDisk::new();
     let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(1 << 20));
     let value = vec![b'v'; 256 << 10];
-    disk.hold_syncs(true);
+    disk.hold_requests(true);
     for number in 1000..1008 {
         node.put(number, &value);
     }
@@ -216,8 +219,8 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
         std::mem::take(&mut node.replies.sent),
         (1003..1008).map(|number| (number, full.clone())).collect::<Vec<_>>()
     );
-    disk.hold_syncs(false);
-    disk.finish_sync();
+    disk.hold_requests(false);
+    disk.finish_request();
     assert_eq!(node.answered(), [1000, 1001, 1002]);
     node.put(1008, &value);
     assert_eq!(std::mem::take(&mut node.replies.sent), []);
@@ -230,7 +233,7 @@ fn writes_that_are_not_applied_yet_count_towards_the_memory_for_keys_and_values(
 fn each_key_of_a_transaction_that_is_not_applied_yet_counts_towards_the_memory() {
     let disk = FakeDisk::new();
     let mut node = SingleNode::with(&disk, |config| config.max_data_bytes = Some(300_000));
-    disk.hold_syncs(true);
+    disk.hold_requests(true);
     // The entry of a transaction is short, but its keys take about 200 kB of memory.
     for number in [1000, 1001] {
         let mut transaction = TxnBuilder::default();

@@ -27,6 +27,8 @@ pub struct LogReport {
     pub is_complete: bool,
     /// Whether the node could be elected if its log were the most up to date.
     pub may_lead: bool,
+    /// Whether the node's disk is stalled.
+    pub disk_stalled: bool,
 }
 
 #[derive(Clone, Hash, Debug)]
@@ -88,18 +90,20 @@ impl Raft {
         core::mem::take(&mut self.has_elected_unverified)
     }
 
-    /// Returns what this node's peers must know about its log, in case they have a cut.
+    /// Returns what this node's peers must know about its log, in case they lead or have a cut.
     pub fn log_report(&self) -> LogReport {
         LogReport {
             last: self.log.last(),
             is_complete: self.floor.is_none() && self.cut.is_none(),
             may_lead: self.is_eligible() && !self.disk_full,
+            disk_stalled: self.disk_stalled,
         }
     }
 
     /// Notes that a peer is up, and what it says about its log, if anything. The report must have
     /// been made after this process started. Call it regularly for each peer that answers.
     pub fn peer_reported(&mut self, from: NodeId, report: Option<LogReport>) {
+        self.follower_reported(from, report.is_some_and(|report| report.disk_stalled));
         let is_leader = self.leader() == Some(from);
         let Some(cut) = &mut self.cut else { return };
         cut.peers.insert(from, Peer { report, silent_ticks: 0 });

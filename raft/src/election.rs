@@ -134,29 +134,10 @@ impl Raft {
         }
     }
 
-    /// Whether this leader should react to `message` by standing for election at once, instead of
-    /// becoming a follower. That applies to a reply with the next term, while slow disks or links
-    /// have raised the election timeout. Its sender may be a candidate that began during a stall,
-    /// and that the others ignore because they hear the leader again.
-    pub(crate) fn may_contest(&self, message: &Message) -> bool {
-        matches!(message, Message::AppendReply { .. } | Message::HeartbeatReply { .. })
-            && message.term() == Some(self.hard_state.term.next())
-            && self.config.election_ticks < self.election_ticks()
-            && self.is_leader()
-            && self.transferring_to().is_none()
-            && self.may_stand()
-    }
-
-    /// Stands for election in the term that has deposed this leader, instead of waiting out a long
-    /// timeout. That needs no pre-vote: the term exists already, so its leader, if it has one,
-    /// stays.
-    pub(crate) fn contest(&mut self) {
-        let timer = self.normal_timer();
-        self.become_candidate(timer, ElectionReason::Silence, Vec::new());
-    }
-
     pub(crate) fn handle_pre_vote(&mut self, from: NodeId, term: Term, last: EntryId) {
-        let vote_granted = self.hard_state.term < term && self.is_up_to_date(last);
+        // With a stalled disk, the vote itself could not follow.
+        let vote_granted =
+            self.hard_state.term < term && self.is_up_to_date(last) && !self.disk_stalled;
         if vote_granted {
             self.yield_to_candidate(from, term, last);
         }
@@ -229,12 +210,14 @@ impl Raft {
 
     /// Advances the election timer of a node that does not lead, and campaigns if it has run out.
     pub(crate) fn tick_timer(&mut self, ticks: u32) {
-        let Some(timer) = self.role.timer_mut() else { return };
+        let is_saved = !self.has_unsaved_vote();
+        // A candidate asks for votes only once its own is saved, so its election has not begun.
+        let is_held = !is_saved && matches!(self.role, Role::Candidate(_));
+        let Some(timer) = self.role.timer_mut().filter(|_| !is_held) else { return };
         timer.ticks = timer.ticks.saturating_add(ticks);
         let timer = timer.clone();
         if self.scaled_timeout(&timer) > u64::from(timer.ticks) {
             // In a slow cluster a lost request or vote would cost a whole raised timeout.
-            let is_saved = self.saves.saved_hard_state() == self.hard_state;
             if is_saved && timer.ticks % (2 * self.config.election_ticks) < ticks {
                 self.request_votes();
             }
@@ -260,7 +243,7 @@ impl Raft {
         let ticks = u64::from(timer.timeout_ticks);
         let measured_ticks = match self.leader() {
             Some(leader) => self.timeouts.of_leader(leader),
-            None => self.timeouts.majority_ticks.max(self.supporter_ticks()),
+            None => self.timeouts.majority.save_ticks.max(self.supporter_ticks()),
         };
         match (&self.role, timer.quick_attempts_left) {
             // Asking again does no harm, and late answers count for the next attempt.
@@ -282,7 +265,8 @@ impl Raft {
     fn supporter_ticks(&self) -> u32 {
         let Role::Candidate(tally) = &self.role else { return 0 };
         let awaited = tally.supporters.iter().filter(|voter| !tally.answers.contains_key(voter));
-        awaited.filter_map(|voter| self.timeouts.measured(*voter)).max().unwrap_or(0)
+        let timeouts = awaited.filter_map(|voter| self.timeouts.measured(*voter));
+        timeouts.map(|timeout| timeout.save_ticks).max().unwrap_or(0)
     }
 
     /// Accepts `leader`, which has sent an append or heartbeat in the current term, as this node's

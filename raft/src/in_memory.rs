@@ -48,8 +48,8 @@ impl Raft {
     /// Whether new entries cannot be committed until lagging followers catch up, because this
     /// leader has no majority without those that need old entries from disk, or a snapshot.
     pub fn commits_await_catch_up(&self) -> bool {
-        !self.is_majority(Voters::All, |peer, timeout_ticks| {
-            peer.could_lead(timeout_ticks)
+        !self.is_majority(Voters::All, |peer, timeout| {
+            peer.could_lead(timeout)
                 && peer.is_replicating()
                 && self.in_memory.newest_from <= peer.next_index()
         })

@@ -73,6 +73,10 @@ impl Raft {
             "the snapshot {snapshot} is beyond what was applied, {applied_index}"
         );
         assert!(
+            snapshot.index <= stable,
+            "the snapshot {snapshot} is ahead of the log on disk, {stable}"
+        );
+        assert!(
             self.log.holds(snapshot),
             "the snapshot's {snapshot} is not in the log from {base} to {last}"
         );
@@ -84,7 +88,6 @@ impl Raft {
             handed_out <= commit_index,
             "handed out to {handed_out}, beyond the commit index {commit_index}"
         );
-        assert!(handed_out <= stable, "handed out to {handed_out}, but on disk only to {stable}");
         assert!(
             applied_index <= handed_out,
             "applied to {applied_index}, but handed out only to {handed_out}"

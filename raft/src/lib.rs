@@ -101,6 +101,7 @@ pub use ready::{Ready, Released, Save, SaveId};
 pub use replication::ProposeError;
 pub use role::{ElectionReason, RoleName};
 pub use terms::Terms;
+pub use timeouts::Timeout;
 pub use transfer::TransferError;
 pub use types::{
     ClusterId, DiskId, EntryId, HardState, Incarnation, Index, NodeId, Start, TERM_AND_INDEX_LIMIT,

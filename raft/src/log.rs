@@ -82,7 +82,7 @@ impl LogPositions {
         EntryId { index: self.last_index(), term: self.terms.last() }
     }
 
-    /// Returns the last index on disk. This node may acknowledge and apply entries up to it.
+    /// Returns the last index on disk. This node may acknowledge entries up to it.
     pub fn stable_index(&self) -> Index {
         self.stable
     }

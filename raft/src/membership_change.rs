@@ -102,7 +102,7 @@ impl Raft {
 
     /// Whether this node may stand for election.
     pub(crate) fn may_stand(&self) -> bool {
-        self.is_eligible() && self.cut_allows(self.log.last())
+        self.is_eligible() && self.cut_allows(self.log.last()) && !self.disk_stalled
     }
 
     /// Whether this node could be elected with the right log. One that was removed still can while

@@ -12,6 +12,7 @@ use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
 use crate::in_memory::InMemory;
+use crate::timeouts::Timeout;
 use crate::types::Index;
 
 /// What a leader knows of one follower.
@@ -27,8 +28,8 @@ pub struct Progress {
     /// The ticks for which the follower has been silent. Time in which the leader's own process was
     /// stalled is mostly left out.
     pub(crate) silent_ticks: u32,
-    /// The leader's clock when the follower last had all entries of the leader's log, or received
-    /// more of them.
+    /// The leader's clock when the follower last had all entries of the leader's log, received more
+    /// of them, or said that it is still saving.
     pub(crate) last_progress: u64,
     /// The highest commit index sent to the follower.
     pub(crate) commit_sent: Index,
@@ -37,6 +38,8 @@ pub struct Progress {
     pub(crate) round_acked: u64,
     /// Whether the follower's last heartbeat reply reported a full disk.
     pub(crate) disk_full: bool,
+    /// Whether the follower has last reported a stalled disk.
+    pub(crate) disk_stalled: bool,
     pub(crate) catch_up: CatchUp,
     /// Whether the follower's next heartbeat reply triggers a retransmission of what it has not
     /// acknowledged. Sending a heartbeat sets it, and an acknowledgement or retransmission clears
@@ -133,6 +136,7 @@ impl Progress {
             commit_sent: Index(0),
             round_acked: 0,
             disk_full: false,
+            disk_stalled: false,
             catch_up: CatchUp { target: next_index, since: now, is_done: false },
             repeat_due: false,
             send_empty: false,
@@ -174,12 +178,12 @@ impl Progress {
         self.silent_ticks = 0;
     }
 
-    pub(crate) fn is_heard(&self, timeout_ticks: u32) -> bool {
-        self.silent_ticks < timeout_ticks
+    pub(crate) fn is_heard(&self, timeout: Timeout) -> bool {
+        self.silent_ticks < timeout.silence_ticks
     }
 
-    pub(crate) fn could_lead(&self, timeout_ticks: u32) -> bool {
-        self.is_heard(timeout_ticks) && !self.disk_full
+    pub(crate) fn could_lead(&self, timeout: Timeout) -> bool {
+        self.is_heard(timeout) && !self.disk_full
     }
 
     /// Returns which kind of message the follower should get now, if the leader's log ends at
@@ -373,6 +377,7 @@ impl Progress {
             commit_sent,
             round_acked,
             disk_full,
+            disk_stalled: _,
             catch_up: _,
             repeat_due,
             send_empty,

@@ -97,6 +97,8 @@ pub struct Raft {
     /// Whether the disk is full. Then others should stand for election first, and the leader is
     /// told.
     pub(crate) disk_full: bool,
+    /// Whether the disk is stalled: see [`Raft::set_disk_stalled`].
+    pub(crate) disk_stalled: bool,
     /// Whether this node delays its own campaigns, so that it is elected only if no other node can
     /// win.
     pub(crate) avoids_leading: bool,
@@ -113,8 +115,10 @@ pub struct Raft {
     pub(crate) snapshot: EntryId,
     pub(crate) role: Role,
     pub(crate) saves: Saves,
-    /// Whether the caller has asked to postpone saving new entries, with [`Raft::postpone_saves`].
+    /// Whether the caller has asked for no save for now, with [`Raft::postpone_saves`].
     pub(crate) postpones_saves: bool,
+    /// Whether a leader sends only entries that are in a save: see [`Raft::postpone_appends`].
+    pub(crate) postpones_appends: bool,
     /// The messages for the next `take_ready`, with their receivers.
     pub(crate) outbox: Vec<(NodeId, Message)>,
     /// The counter that numbers the messages with which this process confirms reads: rounds of
@@ -184,6 +188,7 @@ impl Raft {
             log,
             in_memory: InMemory::default(),
             postpones_saves: false,
+            postpones_appends: false,
             membership,
             membership_index: applied_index,
             replaced: Replaced::default(),
@@ -193,6 +198,7 @@ impl Raft {
             has_elected_unverified: false,
             every_vote: false,
             disk_full: false,
+            disk_stalled: false,
             avoids_leading: false,
             successors: Vec::new(),
             role: Role::Follower(Follower::new(None, timer)),
@@ -216,7 +222,7 @@ impl Raft {
         }
         let ticks = ticks.min(self.config.heartbeat_ticks);
         if let Role::Follower(Follower { leader: Some(leader), reads, .. }) = &mut self.role {
-            let overdue = reads.tick(ticks, self.timeouts.of_peer(*leader));
+            let overdue = reads.tick(ticks, self.timeouts.of_peer(*leader).save_ticks);
             self.read_results.failed.extend(overdue);
         }
         self.tick_cut(ticks);
@@ -241,7 +247,6 @@ impl Raft {
         }
         match message.term() {
             Some(term) if term < self.hard_state.term => return self.answer_stale(from, message),
-            Some(_) if self.may_contest(&message) => return self.contest(),
             Some(term) if self.hard_state.term < term => self.become_follower(term, None),
             _ => {}
         }
@@ -331,7 +336,7 @@ impl Raft {
             || self.has_leader_messages()
             || self.can_start_reads()
             || self.saves.has_released()
-            || self.handed_out < self.applicable_index()
+            || self.handed_out < self.commit_index
             || !self.read_results.confirmed.is_empty()
             || !self.read_results.failed.is_empty()
     }
@@ -355,20 +360,30 @@ impl Raft {
         Ready { appends: core::mem::take(&mut self.outbox), save }
     }
 
-    /// Sets whether `take_ready` holds back the saving of new entries. Like a slow disk, postponing
-    /// only delays their acknowledgement. Saving a new term or vote is never postponed.
+    /// Sets whether `take_ready` holds back the next save, for example because the disk is busy.
+    /// Like a slow disk, that only delays what relies on the save.
     pub fn postpone_saves(&mut self, postpones_saves: bool) {
         self.postpones_saves = postpones_saves;
     }
 
-    /// Returns whether a save is being held back only because of [`Raft::postpone_saves`].
-    pub fn has_postponed_save(&self) -> bool {
-        self.is_dirty() && !self.saves.is_outstanding() && !self.is_save_due()
+    /// Sets whether a leader holds back the entries whose save has not begun. They then reach each
+    /// follower together, and share one sync there, too.
+    pub fn postpone_appends(&mut self, postpones_appends: bool) {
+        self.postpones_appends = postpones_appends;
+    }
+
+    /// Whether there is something to save, and no save is running.
+    pub fn wants_save(&self) -> bool {
+        self.is_dirty() && !self.saves.is_outstanding()
+    }
+
+    /// Whether the current term or vote is not on disk yet.
+    pub fn has_unsaved_vote(&self) -> bool {
+        self.saves.saved_hard_state() != self.hard_state
     }
 
     fn is_save_due(&self) -> bool {
-        let may_save = !self.postpones_saves || self.saves.is_unsaved(self.hard_state);
-        self.is_dirty() && !self.saves.is_outstanding() && may_save
+        self.wants_save() && !self.postpones_saves
     }
 
     /// Reports that the save `id` is on disk. Now this node's own vote and entries count.
@@ -389,7 +404,7 @@ impl Raft {
     pub fn take_released(&mut self) -> Released {
         let promises = self.saves.take_released(self.hard_state.term, self.log.stable_index());
         let first = self.handed_out.next();
-        let last = self.applicable_index();
+        let last = self.commit_index;
         let committed = (first <= last).then_some((first, last));
         self.handed_out = self.handed_out.max(last);
         let ReadResults { confirmed, failed } = core::mem::take(&mut self.read_results);
@@ -436,12 +451,6 @@ impl Raft {
     /// disk.
     pub(crate) fn is_dirty(&self) -> bool {
         self.saves.is_unsaved(self.hard_state) || self.log.has_unsaved()
-    }
-
-    /// Returns the last entry that is committed and on this node's disk. Only such entries are
-    /// applied, so that they survive a crash.
-    fn applicable_index(&self) -> Index {
-        self.commit_index.min(self.log.stable_index())
     }
 
     /// Moves the names of the rare code paths taken since the last call to `out`, for the coverage

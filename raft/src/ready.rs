@@ -51,8 +51,8 @@ pub struct Released {
     /// The votes, vote requests and acknowledgements that may be sent now, because the state that
     /// they vouch for is on disk.
     pub promises: Vec<(NodeId, Message)>,
-    /// The first and the last entry to apply: committed, on this node's disk, and not returned
-    /// before.
+    /// The first and the last entry to apply: committed, and not returned before. They are on a
+    /// majority of disks, but perhaps not on this node's (dissertation 10.2.1).
     pub committed: Option<(Index, Index)>,
     /// Confirmed reads. Answer each once its index is applied.
     pub reads: Vec<(ReadId, Index)>,
@@ -158,17 +158,10 @@ impl Saves {
         self.promises.clear();
     }
 
-    /// Updates the messages that wait for the disk, after a synced snapshot has replaced the log.
-    /// Acknowledgements of old entries are dropped. Other messages rely only on the term and vote,
-    /// so they keep waiting only if `dirty` says that those are unsaved.
-    pub(crate) fn log_replaced(&mut self, dirty: bool) {
-        assert!(!self.is_outstanding(), "save {:?} is still outstanding", self.issued);
+    /// Drops the acknowledgements that still wait for the disk, because a snapshot has replaced
+    /// their entries.
+    pub(crate) fn forget_acknowledgements(&mut self) {
         self.promises.retain(|promise| !matches!(promise.message, Message::AppendReply { .. }));
-        if !dirty {
-            for promise in &mut self.promises {
-                promise.relies_on = promise.relies_on.min(self.issued);
-            }
-        }
     }
 
     /// Hashes the state of saves, for

@@ -10,6 +10,7 @@ use crate::message::{Append, AppendOutcome, Message, ReadTag};
 use crate::progress::{NextMessage, Progress, WindowMax};
 use crate::raft::{Config, Raft};
 use crate::role::{Leader, Role};
+use crate::timeouts::Timeout;
 use crate::types::{EntryId, Index, NodeId, Term};
 
 /// Why a proposal was refused. Nothing was appended, so it can safely be repeated.
@@ -155,17 +156,44 @@ impl Raft {
     /// times their own timeout.
     pub fn commits_promptly(&self, ticks: u64, timeouts: u64) -> bool {
         let now = self.led_ticks();
-        self.is_majority(Voters::All, |peer, timeout_ticks| {
+        self.is_majority(self.saving_voters(), |peer, timeout| {
             now - peer.last_heard < ticks
-                && now - peer.round_since() < timeouts * u64::from(timeout_ticks)
+                && now - peer.round_since() < timeouts * u64::from(timeout.save_ticks)
         })
     }
 
     fn majority_has_advanced_within(&self, timeouts: u64) -> bool {
         let now = self.led_ticks();
-        self.is_majority(Voters::All, |peer, ticks| {
-            now - peer.last_progress < timeouts * u64::from(ticks)
+        self.is_majority(self.saving_voters(), |peer, timeout| {
+            now - peer.last_progress < timeouts * u64::from(timeout.save_ticks)
         })
+    }
+
+    /// Returns the voters on which a commit can rely, as far as this node's own disk decides that.
+    fn saving_voters(&self) -> Voters {
+        if self.disk_stalled { Voters::Followers } else { Voters::All }
+    }
+
+    /// Notes what a follower has said about its disk. A stalled one is no reason to step down,
+    /// because any other leader would wait for it, too.
+    pub(crate) fn follower_reported(&mut self, from: NodeId, disk_stalled: bool) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&from)
+        {
+            progress.disk_stalled = disk_stalled;
+            if disk_stalled {
+                progress.last_progress = leader.now;
+            }
+        }
+    }
+
+    /// Returns the last entry that a leader may send now. Its first entries go with its probes.
+    fn sendable_index(&self) -> Index {
+        if self.postpones_appends && self.own_term_committed() {
+            self.log.first_unsaved().prev()
+        } else {
+            self.log.last_index()
+        }
     }
 
     /// Whether this leader has heard a majority within the last `ticks`. Time in which its own
@@ -177,11 +205,11 @@ impl Raft {
 
     /// Whether this node leads, and the followers for which `holds` is true form a majority.
     /// `voters` says whether the leader counts, too. `holds` gets a follower's progress and its
-    /// timeout in ticks.
+    /// timeout.
     pub(crate) fn is_majority(
         &self,
         voters: Voters,
-        holds: impl Fn(&Progress, u32) -> bool,
+        holds: impl Fn(&Progress, Timeout) -> bool,
     ) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.membership.is_quorum(|voter| match leader.progress.get(&voter) {
@@ -194,7 +222,8 @@ impl Raft {
     /// its majority. After a pause it asks its followers first: they could not answer heartbeats
     /// that it did not send, and often they were stalled, too.
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
-        let listened_ticks = ticks.min(self.election_ticks().div_ceil(GAPS_PER_TIMEOUT));
+        let listened_ticks =
+            ticks.min(self.timeouts.of_majority().silence_ticks.div_ceil(GAPS_PER_TIMEOUT));
         let Role::Leader(leader) = &mut self.role else { return };
         leader.now += u64::from(ticks);
         leader.reads.quickest.clear();
@@ -204,7 +233,7 @@ impl Raft {
             if peer.match_index() == last {
                 peer.last_progress = leader.now;
             }
-            peer.check_catch_up(last, leader.now, self.timeouts.of_peer(*id).into());
+            peer.check_catch_up(last, leader.now, self.timeouts.of_peer(*id).save_ticks.into());
         }
         if !self.is_majority(Voters::All, Progress::is_heard) {
             self.coverage.mark("a leader that no majority answers steps down");
@@ -253,7 +282,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return false };
         let is_sendable = |(peer, progress): (&NodeId, &Progress)| {
             let max = window_max(&self.config, self.timeouts.slowness(*peer));
-            progress.sending_from(&self.in_memory, self.log.last_index(), max)
+            progress.sending_from(&self.in_memory, self.sendable_index(), max)
                 != NextMessage::Nothing
         };
         leader.heartbeat_due
@@ -266,6 +295,7 @@ impl Raft {
     /// reads and announce commits, and then appends.
     pub(crate) fn push_leader_messages(&mut self) {
         let is_new_round = self.start_read_round();
+        let sendable = self.sendable_index();
         let Role::Leader(leader) = &mut self.role else { return };
         let term = self.hard_state.term;
         let commit_index = self.commit_index;
@@ -298,7 +328,7 @@ impl Raft {
                 progress.offered();
             }
             while let Some((prev, entries)) =
-                next_append(progress, &self.log, &self.in_memory, &self.config, max)
+                next_append(progress, &self.log, sendable, &self.in_memory, &self.config, max)
             {
                 let last = Index(prev.index.0 + entries.len() as u64);
                 progress.commit_sent = progress.commit_sent.max(commit_index.min(last));
@@ -521,16 +551,17 @@ pub(crate) fn window_max(config: &Config, slowness: u32) -> WindowMax {
     WindowMax { appends: config.inflight_appends_max, bytes }
 }
 
-/// Builds the next append for a follower, and records it as sent. Returns the id of the entry that
-/// precedes it, and its entries. Call it until it returns `None`.
+/// Builds the next append for a follower, up to the entry `last`, and records it as sent. Returns
+/// the id of the entry that precedes it, and its entries. Call it until it returns `None`.
 fn next_append(
     progress: &mut Progress,
     log: &LogPositions,
+    last: Index,
     in_memory: &InMemory,
     config: &Config,
     max: WindowMax,
 ) -> Option<(EntryId, Vec<EntryMeta>)> {
-    let sending = progress.sending_from(in_memory, log.last_index(), max);
+    let sending = progress.sending_from(in_memory, last, max);
     if !matches!(sending, NextMessage::Empty | NextMessage::Entries) {
         return None;
     }
@@ -542,7 +573,9 @@ fn next_append(
     let mut entries = Vec::new();
     let mut bytes = 0;
     if sending == NextMessage::Entries {
-        for entry in log.from(prev_index.next()).take_while(|entry| in_memory.contains(entry.index))
+        for entry in log
+            .from(prev_index.next())
+            .take_while(|entry| entry.index <= last && in_memory.contains(entry.index))
         {
             // An entry larger than the limit is sent alone.
             if !entries.is_empty() && config.append_bytes_max < bytes + entry.encoded_len() {

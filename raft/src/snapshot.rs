@@ -2,13 +2,14 @@
 //!
 //! A follower that needs compacted entries is offered a snapshot. The caller transfers it on a
 //! connection of its own, for as long as it takes, while raft continues. Then it calls `install`,
-//! when the file is complete, synced and renamed, the state machine has loaded it, and the log on
-//! disk was replaced. If either side crashes meanwhile, the next offer starts again.
+//! when the file is complete and synced, and the state machine has loaded it. If either side
+//! crashes meanwhile, the next offer starts again.
 
 use crate::log::LogPositions;
 use crate::membership::Membership;
 use crate::message::{AppendOutcome, Message};
 use crate::raft::Raft;
+use crate::ready::SaveId;
 use crate::role::Role;
 use crate::types::{EntryId, Index, NodeId};
 
@@ -71,14 +72,16 @@ impl Raft {
         self.commit_index < last.index && !self.log.holds(last)
     }
 
-    /// Reports that a snapshot was installed: it is on disk, the state machine has loaded it, and
-    /// an empty log after `last` has replaced the one on disk. It may come from any leader, even of
-    /// an earlier term, since it has only committed entries.
+    /// Replaces the log by a snapshot that the state machine has loaded. It may come from any
+    /// leader, even of an earlier term, since it has only committed entries.
+    ///
+    /// Returns the id of a save, which consists of the snapshot, an empty log after `last`, and the
+    /// current [`Raft::hard_state`]. The snapshot is acknowledged once that is [`Raft::saved`].
     ///
     /// # Panics
     /// If a save is running, [`Raft::needs_snapshot`] is false, `last` is of a future term, or this
     /// node leads: a leader has all committed entries.
-    pub fn install(&mut self, last: EntryId, membership: Membership) {
+    pub fn install(&mut self, last: EntryId, membership: Membership) -> SaveId {
         assert!(!self.is_leader(), "{self} leads, and is to install the snapshot {last}");
         assert!(
             self.needs_snapshot(last),
@@ -102,14 +105,14 @@ impl Raft {
         self.membership = membership;
         self.membership_index = last.index;
         self.replaced.clear();
-        self.check_floor();
-        self.check_cut();
-        self.saves.log_replaced(self.is_dirty());
+        self.saves.forget_acknowledgements();
+        let id = self.saves.issue(self.hard_state);
         if let Role::Follower(follower) = &self.role
             && let Some(leader) = follower.leader
         {
             self.acknowledge_committed(leader);
         }
+        id
     }
 
     pub(crate) fn handle_install_snapshot(&mut self, from: NodeId, last_included: EntryId) {

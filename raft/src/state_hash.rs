@@ -16,11 +16,13 @@ impl Raft {
         let Raft {
             config: _,
             timeouts: _,
-            avoids_leading: _,  // it only moves a timeout
-            successors: _,      // a setting, like `config`
-            in_memory: _,       // it only delays appends
-            postpones_saves: _, // it only delays a save
-            yielded_term: _,    // it only ends an attempt early, as a timeout may
+            avoids_leading: _,    // it only moves a timeout
+            successors: _,        // a setting, like `config`
+            in_memory: _,         // it only delays appends
+            postpones_saves: _,   // it only delays a save
+            postpones_appends: _, // like `in_memory`
+            disk_stalled: _,      // it only delays elections
+            yielded_term: _,      // it only ends an attempt early, as a timeout may
             rng: _,
             hard_state,
             log,

@@ -10,73 +10,88 @@ use crate::types::NodeId;
 /// [`Raft::peer_slowness`].
 const SLOWNESS_MAX: u32 = 4;
 
+/// How long to wait for a peer, or for a majority.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Timeout {
+    /// The ticks of silence after which it counts as gone. They do not depend on its disk.
+    pub silence_ticks: u32,
+    /// The ticks that it may take for an answer that needs its disk, such as a vote.
+    pub save_ticks: u32,
+}
+
+impl Timeout {
+    fn max(self, other: Timeout) -> Timeout {
+        Timeout {
+            silence_ticks: self.silence_ticks.max(other.silence_ticks),
+            save_ticks: self.save_ticks.max(other.save_ticks),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Timeouts {
     min_ticks: u32,
-    /// The election timeout in ticks that the caller has derived from the disk and network
-    /// latencies of a majority. If it is below `min_ticks`, that applies instead.
-    pub(crate) majority_ticks: u32,
-    /// The least number of ticks that a follower waits for a heartbeat, even from a leader that was
-    /// measured as fast. See [`Raft::set_sudden_timeout`].
-    sudden_ticks: u32,
-    peer_ticks: Vec<(NodeId, u32)>,
+    /// The timeout that the caller has derived from the latencies of a majority. It may be below
+    /// `min_ticks`.
+    pub(crate) majority: Timeout,
+    peers: Vec<(NodeId, Timeout)>,
 }
 
 impl Timeouts {
     pub(crate) fn new(min_ticks: u32) -> Timeouts {
-        Timeouts { min_ticks, majority_ticks: 0, sudden_ticks: u32::MAX, peer_ticks: Vec::new() }
+        Timeouts { min_ticks, majority: Timeout::default(), peers: Vec::new() }
     }
 
-    pub(crate) fn election_ticks(&self) -> u32 {
-        self.majority_ticks.max(self.min_ticks)
+    pub(crate) fn of_majority(&self) -> Timeout {
+        self.majority.max(Timeout { silence_ticks: self.min_ticks, save_ticks: self.min_ticks })
     }
 
-    pub(crate) fn of_peer(&self, peer: NodeId) -> u32 {
-        self.measured(peer).unwrap_or(0).max(self.election_ticks())
+    pub(crate) fn of_peer(&self, peer: NodeId) -> Timeout {
+        self.measured(peer).unwrap_or_default().max(self.of_majority())
     }
 
-    /// Returns the timeout in ticks that the caller has derived from this peer's disk and network
-    /// latency, if any. It may be below the configured election timeout.
-    pub(crate) fn measured(&self, peer: NodeId) -> Option<u32> {
-        self.peer_ticks.iter().find(|(id, _)| *id == peer).map(|(_, ticks)| *ticks)
+    /// Returns the timeout that the caller has derived from this peer's latencies, if any. It may
+    /// be below the configured election timeout.
+    pub(crate) fn measured(&self, peer: NodeId) -> Option<Timeout> {
+        self.peers.iter().find(|(id, _)| *id == peer).map(|(_, timeout)| *timeout)
     }
 
-    /// Returns how many ticks a follower waits for a heartbeat from `leader`. That depends on the
-    /// leader's own measured latency, so the failure of a fast leader is noticed early, even if
-    /// slow followers have raised the election timeout.
+    /// Returns how many ticks a follower waits for a heartbeat from `leader`. A slow leader gets no
+    /// more than a majority needs, and a fast one no more than it needs itself.
     pub(crate) fn of_leader(&self, leader: NodeId) -> u32 {
-        let ticks = self.measured(leader).unwrap_or(u32::MAX).max(self.sudden_ticks);
-        ticks.clamp(self.min_ticks, self.election_ticks())
+        let ticks = self.measured(leader).map_or(u32::MAX, |timeout| timeout.silence_ticks);
+        ticks.clamp(self.min_ticks, self.of_majority().silence_ticks)
     }
 
     pub(crate) fn slowness(&self, peer: NodeId) -> u32 {
-        (self.of_peer(peer) / self.min_ticks).min(SLOWNESS_MAX)
+        (self.of_peer(peer).save_ticks / self.min_ticks).min(SLOWNESS_MAX)
     }
 }
 
 impl Raft {
-    /// Sets the timeouts, in ticks, that the caller has derived from disk and network latencies:
-    /// one for answers of a majority, and one for each peer. They apply to running timers at once.
+    /// Sets the timeouts that the caller has derived from the latencies of disks and links: one for
+    /// answers of a majority, and one for each peer. They apply to running timers at once.
     pub fn set_timeouts(
         &mut self,
-        majority_ticks: u32,
-        peer_ticks: impl IntoIterator<Item = (NodeId, u32)>,
+        majority: Timeout,
+        peers: impl IntoIterator<Item = (NodeId, Timeout)>,
     ) {
-        self.timeouts.majority_ticks = majority_ticks;
-        self.timeouts.peer_ticks.clear();
-        self.timeouts.peer_ticks.extend(peer_ticks);
+        self.timeouts.majority = majority;
+        self.timeouts.peers.clear();
+        self.timeouts.peers.extend(peers);
     }
 
-    /// Sets the least number of ticks that a follower waits for a heartbeat, even from a leader
-    /// that was measured as fast. It allows for a sudden slowdown that the leader's measurements do
-    /// not show yet. The election timeout is both the default and the maximum.
-    pub fn set_sudden_timeout(&mut self, ticks: u32) {
-        self.timeouts.sudden_ticks = ticks;
+    /// Sets whether this node's disk is stalled: it takes far longer for a request than expected.
+    /// Meanwhile the node takes no part in elections, and as a leader does not rely on its own
+    /// copy.
+    pub fn set_disk_stalled(&mut self, disk_stalled: bool) {
+        self.disk_stalled = disk_stalled;
     }
 
-    /// Returns the present election timeout. Each timer runs for this long, or up to twice as long.
+    /// Returns the present election timeout. An election may take this long, or up to twice as
+    /// long.
     pub fn election_ticks(&self) -> u32 {
-        self.timeouts.election_ticks()
+        self.timeouts.of_majority().save_ticks
     }
 
     /// Returns this peer's timeout as a multiple of the configured election timeout, from 1 to 4.
@@ -86,8 +101,8 @@ impl Raft {
         self.timeouts.slowness(peer)
     }
 
-    /// Returns how long this peer may take to answer. It is never less than the election timeout.
-    pub fn peer_timeout_ticks(&self, peer: NodeId) -> u32 {
+    /// Returns how long to wait for this peer. It is never less than for a majority.
+    pub fn peer_timeout(&self, peer: NodeId) -> Timeout {
         self.timeouts.of_peer(peer)
     }
 }

@@ -19,7 +19,7 @@ pub enum TransferError {
     /// The chosen node does not vote.
     NotAVoter,
     /// The chosen node, or every other voter, is unreachable, lacks too many entries, or has a full
-    /// disk.
+    /// or stalled disk.
     Behind,
 }
 
@@ -43,7 +43,7 @@ impl Raft {
             None => self.successor().ok_or(TransferError::Behind)?,
         };
         if let Role::Leader(leader) = &mut self.role {
-            let until = leader.now + u64::from(self.timeouts.of_peer(to));
+            let until = leader.now + u64::from(self.timeouts.of_peer(to).save_ticks);
             leader.transfer =
                 (to != me).then_some(Transfer { to, until, is_sent: false, was_sent: false });
         }
@@ -71,9 +71,10 @@ impl Raft {
     }
 
     fn can_take_over(&self, peer: NodeId) -> bool {
-        let has_disk_space =
-            self.progress().any(|(id, progress)| id == peer && !progress.disk_full);
-        has_disk_space && self.membership.voters.contains(&peer) && self.has_caught_up(peer)
+        let can_save = self
+            .progress()
+            .any(|(id, progress)| id == peer && !progress.disk_full && !progress.disk_stalled);
+        can_save && self.membership.voters.contains(&peer) && self.has_caught_up(peer)
     }
 
     /// Returns the voter to which this leader is handing over.
@@ -92,9 +93,6 @@ impl Raft {
             return None;
         };
         let last = self.log.last_index();
-        if self.log.stable_index() < last {
-            return None; // it can answer its waiting clients only after its own save
-        }
         let has_all = self.commit_index == last
             && progress.get(&transfer.to).is_some_and(|progress| progress.match_index() == last);
         (has_all && !transfer.is_sent)
@@ -109,7 +107,7 @@ impl Raft {
             transfer.is_sent = true;
             // A new entry would cost the candidate its election, and the term its leader.
             if !core::mem::replace(&mut transfer.was_sent, true) {
-                transfer.until = *now + u64::from(self.timeouts.of_peer(transfer.to));
+                transfer.until = *now + u64::from(self.timeouts.of_peer(transfer.to).save_ticks);
             }
         }
         self.outbox.extend(message);

@@ -8,6 +8,9 @@ use nix::sys::signal::Signal;
 use crate::process;
 use crate::wait::{WAIT_MAX, wait_until};
 
+/// The system calls with which a node syncs, with and without AIO, as a list for `strace`.
+pub const SYNC_CALLS: &str = "io_submit,io_getevents,fdatasync,fsync";
+
 /// An `strace` that is attached to a process until it is dropped.
 pub struct Strace {
     child: Child,
@@ -57,9 +60,29 @@ impl Strace {
     }
 }
 
+/// Returns whether a line of a trace shows a successful sync, or a synced write.
+pub fn is_sync(line: &str) -> bool {
+    let has_any = |words: &[&str]| words.iter().any(|word| line.contains(word));
+    has_any(&[" fdatasync(", " fsync("]) && line.ends_with("= 0")
+        || has_any(&["IOCB_CMD_FDSYNC", "IOCB_CMD_FSYNC", "RWF_DSYNC"])
+}
+
+/// Returns the lines of a trace. An `io_submit` stands where `io_getevents` has reported its
+/// success, as if it had blocked until then.
 fn lines_of(output: &Path) -> Vec<String> {
     let text = std::fs::read(output).expect("strace's output");
-    String::from_utf8_lossy(&text).lines().map(String::from).collect()
+    let mut in_flight = None;
+    let mut lines = Vec::new();
+    for line in String::from_utf8_lossy(&text).lines() {
+        if line.contains(" io_submit(") {
+            in_flight = Some(line.to_owned());
+        } else if !line.contains(" io_getevents(") {
+            lines.push(line.to_owned());
+        } else if line.ends_with("= 1") {
+            lines.extend(in_flight.take().filter(|_| !line.contains("res=-")));
+        }
+    }
+    lines
 }
 
 impl Drop for Strace {

@@ -111,8 +111,8 @@ encoded! {
     /// The measurements that a node sends in its pongs. Its peers adapt their timeouts to them.
     #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
     pub struct Timings {
-        /// The duration of a slow disk sync or disk read that the node has seen in the last
-        /// seconds, in milliseconds; 0 if there was none.
+        /// How long the node has lately been unable to answer, because a call to its disk has
+        /// blocked it, in milliseconds.
         pub recent_sync_ms: u16,
         /// The expected duration of the node's next sync, however long ago the last one was.
         pub next_sync_ms: u16,
@@ -123,8 +123,8 @@ encoded! {
         pub history_budget: Option<crate::HistoryBudget>,
         /// The node's wall clock, in milliseconds since 1970.
         pub wall_ms: u64,
-        /// Where the node's log ends, for a peer that has cut off the end of its own. It is left
-        /// out for a peer whose program supports less than level 7.
+        /// Where the node's log ends, and whether its disk is stalled. It is left out for a peer
+        /// whose program supports less than level 7.
         pub log: Option<LogReport> as Trailing<Option<LogReport>>,
         /// How far the node's planned stop has come. It is left out while there is none, and
         /// whenever `log` is.
@@ -144,6 +144,7 @@ encoded! {
         last: EntryId,
         is_complete: bool,
         may_lead: bool,
+        disk_stalled: bool,
     }
 
     extern enum Message {

@@ -130,6 +130,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
         crate::client::status::NodeSetup,
         crate::client::status::NodeDetails,
         crate::client::status::LogIntegrity,
+        crate::client::status::DiskStatus,
         RoleName,
         MemberStatus
     );

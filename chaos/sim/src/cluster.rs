@@ -149,11 +149,7 @@ impl Cluster {
             // In half of the seeds syncs take time, so that a power cut can happen during one; in
             // the others they take none.
             disks: vec![
-                if seed % 2 == 1 {
-                    DiskPlan { background_sync: true, ..DiskPlan::good() }
-                } else {
-                    DiskPlan::instant()
-                };
+                if seed % 2 == 1 { DiskPlan::good() } else { DiskPlan::instant() };
                 node_count
             ],
             segments_for: limits
@@ -402,8 +398,7 @@ impl Cluster {
         self.world.hosts[node].process.is_some()
     }
 
-    /// Returns whether the process is paused or waits for its disk. A real one would read no
-    /// request now.
+    /// Returns whether the process is paused or busy. A real one would read no request now.
     pub fn is_blocked(&self, node: usize) -> bool {
         process::is_paused(&self.world, node)
     }

@@ -50,12 +50,12 @@ pub(crate) struct Host {
     /// Whether the machine is powered off, so that it does not even refuse connections.
     pub(crate) has_no_power: bool,
     pub(crate) clock: Clock,
-    /// The time until which the process is paused, busy, or waiting for a sync.
+    /// The time until which the process is paused, busy, or blocked by its disk.
     pub(crate) paused_until_us: u64,
     /// The events that arrived while the process was paused.
     pub(crate) inbox: Vec<Event>,
     /// Whether the process handles the waiting events of clients next, because it last handled
-    /// those of peers. The two alternate, even across a sync.
+    /// those of peers. The two alternate, even if each keeps it busy.
     pub(crate) clients_are_next: bool,
     /// Whether a tick was due while the process was paused.
     pub(crate) tick_postponed: bool,
@@ -76,15 +76,14 @@ pub(crate) struct Host {
     pub(crate) is_full: bool,
     /// The number of slow syncs that are left, and the duration of each.
     pub(crate) slow_syncs: SlowSyncs,
-    /// The sequence number of the latest timed sync, by which an outdated `Event::SyncDone` is
-    /// ignored.
-    pub(crate) sync_number: u64,
-    /// Whether a sync is in progress, which an `Event::SyncDone` will finish.
-    pub(crate) syncing: bool,
-    /// The messages to send when the current sync returns. `Some` while the process blocks on that
-    /// sync.
-    pub(crate) after_sync: Option<Sent>,
-    /// Whether the log was truncated during the current sync.
+    /// The sequence number of the latest timed request, by which an outdated `Event::RequestDone`
+    /// is ignored.
+    pub(crate) request_number: u64,
+    /// Whether a request is in flight, which an `Event::RequestDone` will finish.
+    pub(crate) has_request: bool,
+    /// The messages to send when the calls to the disk that block the process have returned.
+    pub(crate) delayed: Option<Sent>,
+    /// Whether the log was truncated during the current request.
     pub(crate) overtaken: bool,
     /// Whether the disk was wiped, so that the cluster may have to work without this node.
     pub(crate) wiped: bool,
@@ -186,9 +185,9 @@ impl Host {
             crash_loop: CrashLoop::default(),
             is_full: false,
             slow_syncs: SlowSyncs::default(),
-            sync_number: 0,
-            syncing: false,
-            after_sync: None,
+            request_number: 0,
+            has_request: false,
+            delayed: None,
             overtaken: false,
             wiped: false,
             damage: None,

@@ -101,9 +101,8 @@ pub struct Ticks {
 /// The speed of a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiskPlan {
-    /// Whether the node keeps handling events during a sync, as a real one does while a save waits
-    /// for disk space. Otherwise the node blocks until the sync returns, as the real loop does.
-    pub background_sync: bool,
+    /// Whether the node waits for every request, as a real one does if the kernel refuses AIO.
+    pub is_blocking: bool,
     /// The shortest duration of a sync.
     pub sync_us_min: u64,
     /// The longest duration of a sync, apart from latency spikes.
@@ -255,9 +254,9 @@ impl Plan {
             })
             .collect();
         let mut rng = stream(seed, "disks");
-        let background_sync = rng.bool();
+        let is_blocking = rng.u32(0..4) == 0;
         let disks = (0..node_count)
-            .map(|_| DiskPlan::draw(&mut rng, background_sync, has(FaultKind::SlowSyncs)))
+            .map(|_| DiskPlan::draw(&mut rng, is_blocking, has(FaultKind::SlowSyncs)))
             .collect();
         let network = NetworkPlan::draw(&mut stream(seed, "network"), node_count, &kinds);
 
@@ -419,7 +418,7 @@ impl Plan {
             }
             FaultKind::SlowSyncs => {
                 for disk in &mut plan.disks {
-                    *disk = DiskPlan { background_sync: disk.background_sync, ..DiskPlan::good() };
+                    *disk = DiskPlan { is_blocking: disk.is_blocking, ..DiskPlan::good() };
                 }
             }
             FaultKind::Reordering => plan.network.in_order = true,
@@ -498,7 +497,7 @@ impl DiskPlan {
     /// Returns a fast disk, whose syncs take at most a millisecond.
     pub fn good() -> DiskPlan {
         DiskPlan {
-            background_sync: false,
+            is_blocking: false,
             sync_us_min: 100,
             sync_us_max: 1_000,
             spike_in: 0,
@@ -517,15 +516,15 @@ impl DiskPlan {
         DiskPlan { sync_us_min: 0, sync_us_max: 0, ..DiskPlan::good() }
     }
 
-    fn draw(rng: &mut Rng, background_sync: bool, slow: bool) -> DiskPlan {
+    fn draw(rng: &mut Rng, is_blocking: bool, slow: bool) -> DiskPlan {
         if !slow {
-            return DiskPlan { background_sync, ..DiskPlan::good() };
+            return DiskPlan { is_blocking, ..DiskPlan::good() };
         }
         let sync_us_max =
             if rng.u32(0..4) == 0 { rng.u64(5_000..40_000) } else { rng.u64(1_000..5_000) };
         let spike_in = if rng.bool() { rng.u32(10..200) } else { 0 };
         DiskPlan {
-            background_sync,
+            is_blocking,
             sync_us_min: 100,
             sync_us_max,
             spike_in,
@@ -534,9 +533,9 @@ impl DiskPlan {
         }
     }
 
-    /// Returns whether a power cut can happen during a sync.
-    pub(crate) fn takes_time(&self) -> bool {
-        self.sync_us_max > 0
+    /// Returns whether the node goes on while a request is in flight.
+    pub(crate) fn holds_requests(&self) -> bool {
+        !self.is_blocking && (self.sync_us_max > 0 || self.speed != DiskSpeed::UNLIMITED)
     }
 
     /// Draws the duration of the next sync.

@@ -202,8 +202,8 @@ impl World {
                 links::reset(self, node, peer);
                 links::reset(self, peer, node);
             }
-            Event::SyncDone { node, incarnation, number, took_us } => {
-                process::sync_done(self, node, incarnation, number, took_us)
+            Event::RequestDone { node, incarnation, number, took_us } => {
+                process::request_done(self, node, incarnation, number, took_us)
             }
             Event::Clerks(due) => clerks::handle_due(self, due),
             Event::Wire(wire) => connections::handle_wire(self, wire),

@@ -607,7 +607,7 @@ fn a_cluster_recovered_from_a_surviving_disk_refuses_the_old_members() {
 #[test]
 fn a_downgraded_old_member_is_refused_even_if_the_recovered_cluster_has_a_lower_level() {
     let install = |order, level| Fault::Install { order, level, every_us: 0, down_us: 50_000 };
-    let cut_off = |node| Fault::Cut { cut: Cut::Isolate(Target::Node(node)), for_us: 2_000_000 };
+    let cut_off = |node| Fault::Cut { cut: Cut::Isolate(Target::Node(node)), for_us: 2_500_000 };
     let lost =
         Fault::LoseMajority { order: vec![2, 3, 4, 0, 1], down_us: 300_000, come_back: true };
     // n1 has missed the new level, and is refused by the others. n3 has it, and refuses to start.
@@ -616,8 +616,8 @@ fn a_downgraded_old_member_is_refused_even_if_the_recovered_cluster_has_a_lower_
         let faults = [
             (1_500_000, Fault::PinLevel { level: Some(LEVEL_MAX) }),
             (2_000_000, install(vec![0, 1, 2, 3, 4], LEVEL_MAX + 1)),
-            (4_000_000, cut_off(0)),
-            (4_000_000, cut_off(1)),
+            (3_500_000, cut_off(0)),
+            (4_500_000, cut_off(1)), // so that its log is the one that is recovered
             (5_000_000, Fault::PinLevel { level: None }),
             (5_900_000, lost.clone()),
             (6_300_000, install(vec![downgraded], LEVEL_MAX)),

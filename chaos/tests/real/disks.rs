@@ -58,6 +58,19 @@ fn acknowledged_writes_survive_power_cuts_of_all_nodes() {
     assert_eq!(up.kvcli(&["get", "marks"]).expect_code(0).stdout, b"xxx");
 }
 
+/// A library that takes the sync out of each write through AIO, and skips `fdatasync`.
+const NO_SYNC: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <linux/aio_abi.h>
+#include <sys/syscall.h>
+int fdatasync(int file) { return 0; }
+long syscall(long number, long a, long b, long c, long d, long e, long f) {
+    if (number == SYS_io_submit) (*(struct iocb **)c)->aio_rw_flags = 0;
+    return ((long (*)(long, ...))dlsym(RTLD_NEXT, "syscall"))(number, a, b, c, d, e, f);
+}
+"#;
+
 #[test]
 fn a_power_cut_catches_a_node_that_skips_the_syncs_of_its_log() {
     if lacks("a_power_cut_catches_a_node_that_skips_the_syncs_of_its_log") {
@@ -65,8 +78,8 @@ fn a_power_cut_catches_a_node_that_skips_the_syncs_of_its_log() {
     }
     let up = Up::not_started();
     let mut cc = programs::command("cc");
-    cc.args(["-shared", "-x", "c", "-", "-o"]).arg(up.file("no-sync.so"));
-    CommandOutput::run(cc, b"int fdatasync(int file) { return 0; }").expect_code(0);
+    cc.args(["-shared", "-fPIC", "-x", "c", "-", "-o"]).arg(up.file("no-sync.so"));
+    CommandOutput::run(cc, NO_SYNC.as_bytes()).expect_code(0);
     let kvnode = up.file("careless");
     let script = format!(
         "#!/bin/sh\nLD_PRELOAD='{}' exec '{}' \"$@\"\n",

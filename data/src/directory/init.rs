@@ -11,7 +11,7 @@ use raft::{EntryHeader, EntryId, HardState, Index};
 
 use crate::directory::identity::{IDENTITY, IDENTITY_COPY, INIT_IDENTITY, Identity};
 use crate::directory::promised::{Integrity, PROMISED, Promised, Roster};
-use crate::disk::{Disk, exists, list_existing, remove_existing};
+use crate::disk::{Disk, exists, finish_request, list_existing, remove_existing};
 use crate::error::{InitError, OpenError};
 use crate::log::batch::{BatchFields, BatchKind};
 use crate::log::salt::Salt;
@@ -153,7 +153,8 @@ fn create_log(
         promised.last = EntryHeader::decode(entry).expect("a whole entry").meta(Index(1)).id();
         let fields = first_batch(promised.last);
         promised.hard_state = fields.hard_state;
-        promised.offset = segment.write_batch(promised.offset, &fields, 1, entry)?;
+        promised.offset = segment.write_batch(promised.offset, &fields, 1, entry);
+        finish_request(disk)?;
     }
     segment.file.sync()?;
     disk.sync_dir(LOG_DIR)?;

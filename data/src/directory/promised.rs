@@ -34,7 +34,7 @@ use raft::{EntryId, HardState, Incarnation, Index, NodeId, Start, Term};
 
 use crate::checksum::location_crc;
 use crate::directory::identity::Identity;
-use crate::disk::{Disk, salvage};
+use crate::disk::{Disk, Request, finish_request, salvage};
 use crate::error::OpenError;
 use crate::limits::{BLOCK_LEN, PROMISED_LEN_MAX};
 use crate::log::salt::Salt;
@@ -190,16 +190,17 @@ impl Promised {
         PROMISED.into_iter().try_for_each(|path| self.write_copy(disk, identity, path))
     }
 
-    /// Rewrites the file at `path`, one of the two copies of this record, if it is invalid or its
-    /// sequence number is below `sequence_min`. Returns whether it was invalid.
+    /// Rewrites the file at `path`, one of the two copies of this record, if its `bytes` are
+    /// invalid or their sequence number is below `sequence_min`. Returns whether they were invalid.
     pub(crate) fn repair(
         &self,
         disk: &mut dyn Disk,
         identity: &Identity,
         path: &str,
+        bytes: &[u8],
         sequence_min: u64,
     ) -> io::Result<bool> {
-        let copy = Promised::read_copy(disk, identity, path)?;
+        let copy = Promised::decode(bytes, identity);
         let may_lag = |copy: &Promised| (sequence_min..self.sequence).contains(&copy.sequence);
         if !copy.as_ref().is_some_and(|copy| copy == self || may_lag(copy)) {
             self.write_copy(disk, identity, path)?;
@@ -207,7 +208,13 @@ impl Promised {
         Ok(copy.is_none())
     }
 
-    pub(crate) fn write_copy(
+    fn write_copy(&self, disk: &mut dyn Disk, identity: &Identity, path: &str) -> io::Result<()> {
+        self.start_copy(disk, identity, path)?;
+        finish_request(disk)
+    }
+
+    /// Starts the synced write of this record to `path`, which is one of its two files.
+    pub(crate) fn start_copy(
         &self,
         disk: &mut dyn Disk,
         identity: &Identity,
@@ -219,8 +226,8 @@ impl Promised {
             }
             file => file?,
         };
-        file.write_at(0, &self.encode(identity))?;
-        file.sync()
+        file.start(Request::Write { offset: 0, parts: &[&self.encode(identity)], is_synced: true });
+        Ok(())
     }
 
     fn encode(&self, identity: &Identity) -> Vec<u8> {

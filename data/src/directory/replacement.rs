@@ -17,7 +17,7 @@ use raft::HardState;
 
 use crate::directory::identity::{IDENTITY, INIT_IDENTITY, Identity, NEW_IDENTITY};
 use crate::directory::init::{BESIDE_IDENTITY, ensure_empty, init_after, io_error};
-use crate::disk::{Disk, File, exists, list_existing, remove_existing};
+use crate::disk::{Completion, Disk, File, exists, list_existing, remove_existing};
 use crate::error::InitError;
 use crate::log::free_segments::without_suffix;
 use crate::log::segment::{LOG_DIR, SegmentName};
@@ -187,8 +187,20 @@ impl Disk for NewFiles<'_> {
         self.0.open(&(path.to_owned() + NEW))
     }
 
-    fn sync_finished(&mut self) -> io::Result<bool> {
-        self.0.sync_finished()
+    fn start_sync_dir(&mut self, dir: &str) {
+        self.0.start_sync_dir(dir);
+    }
+
+    fn has_request(&self) -> bool {
+        self.0.has_request()
+    }
+
+    fn poll(&mut self) -> Option<Completion> {
+        self.0.poll()
+    }
+
+    fn wait(&mut self) -> Completion {
+        self.0.wait()
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -201,10 +213,6 @@ impl Disk for NewFiles<'_> {
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
         self.0.sync_dir(dir)
-    }
-
-    fn last_sync_us(&self) -> u64 {
-        self.0.last_sync_us()
     }
 }
 

@@ -1,102 +1,128 @@
-//! Writes and reads the log without the page cache (`O_DIRECT`). Each batch is synced at once and
-//! seldom read, so the cache would only cost time and memory. A direct write is not durable by
-//! itself: it needs a sync like any other.
+//! Writes and reads files without the page cache (`O_DIRECT`). Their bytes are synced at once and
+//! seldom read, so the cache would only cost time and memory, and only direct I/O is asynchronous.
+//! A direct write is not durable by itself: it needs a sync like any other.
 
+use std::cell::{Cell, OnceCell};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl, posix_fadvise};
 use nix::libc;
 
-use crate::disk::write_buffer::WriteBuffer;
 use crate::limits::{BLOCK_LEN, PAGE_LEN_MAX, READ_LEN_MAX};
 
-/// Turns writes at the end of a log into writes of whole blocks from aligned memory.
-#[derive(Debug, Default)]
-pub(crate) struct DirectWriter {
-    /// The file, opened again for direct writes. `None`: the system does not support them.
-    direct: Option<File>,
+/// An open file, with a second descriptor for direct I/O where the system supports that.
+#[derive(Debug)]
+pub(super) struct OpenFile {
+    pub(super) plain: File,
+    is_writable: bool,
+    direct: OnceCell<Option<File>>,
+    /// Whether the disk needs longer blocks, or the file system has refused a direct transfer.
+    is_direct_refused: Cell<bool>,
 }
 
-impl DirectWriter {
-    pub(crate) fn new(file: &File) -> DirectWriter {
-        DirectWriter { direct: reopen(file, OpenOptions::new().write(true)) }
-    }
-
-    /// Writes the parts at the block-aligned offset `start`, padded with zeros to a whole block.
-    /// They are gathered in `buffer`.
-    pub(crate) fn write(
-        &mut self,
-        file: &File,
-        buffer: &mut WriteBuffer,
-        start: u64,
-        parts: &[&[u8]],
-    ) -> io::Result<()> {
-        assert!(start.is_multiple_of(BLOCK_LEN as u64), "a write within a block, at {start}");
-        buffer.fill(parts)?;
-        let blocks = buffer.blocks();
-        match self.direct.as_ref().unwrap_or(file).write_all_at(blocks, start) {
-            // The disk has not failed: it needs longer blocks, or the file system refuses direct
-            // writes only now.
-            Err(error)
-                if error.raw_os_error() == Some(libc::EINVAL) && self.direct.take().is_some() =>
-            {
-                file.write_all_at(blocks, start)
-            }
-            written => written,
+impl OpenFile {
+    pub(super) fn new(plain: File, is_writable: bool) -> OpenFile {
+        OpenFile {
+            plain,
+            is_writable,
+            direct: OnceCell::new(),
+            is_direct_refused: Cell::new(false),
         }
     }
-}
 
-/// Reads any range of a file past the page cache, by making direct reads of the whole blocks around
-/// that range into aligned memory.
-pub(crate) struct DirectReader {
-    /// The file, opened again for direct reads. `None`: the system does not support them.
-    direct: Option<File>,
-    memory: Vec<u8>,
-}
-
-impl DirectReader {
-    pub(crate) fn new(file: &File) -> DirectReader {
-        DirectReader { direct: reopen(file, OpenOptions::new().read(true)), memory: Vec::new() }
+    /// Returns the descriptor for direct I/O, or `None` if the system does not support it.
+    pub(super) fn direct(&self) -> Option<&File> {
+        // The file's path may name another file by now.
+        let reopen = || {
+            let mut options = OpenOptions::new();
+            options.read(true).write(self.is_writable).custom_flags(libc::O_DIRECT);
+            let direct = options.open(format!("/proc/self/fd/{}", self.plain.as_raw_fd())).ok()?;
+            // A new access time may wait for the journal. Only the file's owner can prevent that.
+            let _ = fcntl(&direct, FcntlArg::F_SETFL(OFlag::O_DIRECT | OFlag::O_NOATIME));
+            Some(direct)
+        };
+        self.direct.get_or_init(reopen).as_ref().filter(|_| !self.is_direct_refused.get())
     }
 
-    /// Reads into the beginning of `buf` without the page cache. Returns the number of bytes read,
-    /// which is 0 at the end of the file.
-    pub(crate) fn read_some(
-        &mut self,
-        file: &File,
-        offset: u64,
-        buf: &mut [u8],
-    ) -> io::Result<usize> {
+    /// Uses the page cache from now on, because a direct transfer was refused.
+    pub(super) fn stop_direct(&self) {
+        self.is_direct_refused.set(true);
+    }
+
+    /// Writes whole blocks from aligned memory, and waits for that.
+    pub(super) fn write_blocks(&self, offset: u64, blocks: &[u8]) -> io::Result<()> {
+        self.try_direct(|direct| direct.write_all_at(blocks, offset))
+            .unwrap_or_else(|| self.plain.write_all_at(blocks, offset))
+    }
+
+    /// Reads any range past the page cache, until `buf` is full or the file ends, and waits for
+    /// that. Returns the number of bytes.
+    pub(super) fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
+        let mut memory = Vec::new();
+        read_fully(offset, buf, |offset, buf| self.read_some(&mut memory, offset, buf))
+    }
+
+    /// Reads into the beginning of `buf`, by a direct read of the whole blocks around that range
+    /// into `memory`. Returns the number of bytes, which is 0 at the end of the file.
+    fn read_some(&self, memory: &mut Vec<u8>, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         let start = offset - offset % BLOCK_LEN as u64;
         let skipped = usize::try_from(offset - start).expect("less than a block");
         let len = (skipped + buf.len()).next_multiple_of(BLOCK_LEN).min(READ_LEN_MAX);
-        self.memory.resize(len + BLOCK_LEN, 0);
-        let aligned = self.memory.as_ptr().align_offset(BLOCK_LEN);
-        let blocks = &mut self.memory[aligned..][..len];
-        let direct = self.direct.as_ref().map(|direct| direct.read_at(blocks, start));
-        let Some(read) = direct.filter(|read| {
-            !read.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))
-        }) else {
+        memory.resize(len + BLOCK_LEN, 0);
+        let aligned = memory.as_ptr().align_offset(BLOCK_LEN);
+        let blocks = &mut memory[aligned..][..len];
+        let Some(read) = self.try_direct(|direct| direct.read_at(blocks, start)) else {
             // Without direct reads, the next best is to drop the cached pages.
             let pages = whole_pages(start..start + len as u64);
             let _ = posix_fadvise(
-                file,
+                &self.plain,
                 pages.start.cast_signed(),
                 (pages.end - pages.start).cast_signed(),
                 PosixFadviseAdvice::POSIX_FADV_DONTNEED,
             );
             let wanted = buf.len().min(len - skipped);
-            return file.read_at(&mut buf[..wanted], offset);
+            return self.plain.read_at(&mut buf[..wanted], offset);
         };
         let count = read?.saturating_sub(skipped).min(buf.len());
         buf[..count].copy_from_slice(&blocks[skipped..][..count]);
         Ok(count)
     }
+
+    /// Runs a direct transfer. Returns `None` if the system does not support it.
+    fn try_direct<T>(
+        &self,
+        transfer: impl FnOnce(&File) -> io::Result<T>,
+    ) -> Option<io::Result<T>> {
+        match transfer(self.direct()?) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+                self.stop_direct();
+                None
+            }
+            result => Some(result),
+        }
+    }
+}
+
+/// Repeats `read_some` until `buf` is full or the file ends. Returns the number of bytes.
+pub(super) fn read_fully(
+    offset: u64,
+    buf: &mut [u8],
+    mut read_some: impl FnMut(u64, &mut [u8]) -> io::Result<usize>,
+) -> io::Result<usize> {
+    let mut read = 0;
+    while read < buf.len() {
+        match read_some(offset + read as u64, &mut buf[read..]) {
+            Ok(0) => break,
+            Ok(count) => read += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(read)
 }
 
 /// Extends a byte range of a file to multiples of `PAGE_LEN_MAX`, so that it covers whole pages of
@@ -106,15 +132,10 @@ fn whole_pages(range: Range<u64>) -> Range<u64> {
     range.start - range.start % PAGE_LEN_MAX..range.end.next_multiple_of(PAGE_LEN_MAX)
 }
 
-/// Opens a file again for direct I/O, through its descriptor, since its path may name another file
-/// by now.
-fn reopen(file: &File, options: &mut OpenOptions) -> Option<File> {
-    options.custom_flags(libc::O_DIRECT).open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::write_buffer::WriteBuffer;
 
     #[test]
     fn a_range_to_drop_from_the_page_cache_is_extended_to_multiples_of_64_kib() {
@@ -129,23 +150,23 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         let mut expected = vec![0xee; 1 << 20];
         file.write_all_at(&expected, 0).unwrap();
-        let mut writer = DirectWriter::new(&file);
+        let open = || OpenFile::new(file.try_clone().unwrap(), true);
+        let mut writer = open();
         let mut buffer = WriteBuffer::default();
         let mut offset = 0;
         for number in 1..=100 {
             match number % 20 {
-                0 => writer = DirectWriter::new(&file),
-                15 => writer = DirectWriter::default(), // without support
+                0 => writer = open(),
+                15 => writer.stop_direct(),
                 _ => {}
             }
             let mut bytes =
                 vec![0; rng.choice([8, 400, BLOCK_LEN, BLOCK_LEN + 8, 10_000]).unwrap()];
             rng.fill(&mut bytes);
-            let was_direct = writer.direct.is_some();
-            writer
-                .write(&file, &mut buffer, offset as u64, &[&bytes[..3], &[], &bytes[3..]])
-                .unwrap();
-            assert_eq!(writer.direct.is_some(), was_direct, "write {number} was not aligned");
+            let was_direct = writer.direct().is_some();
+            buffer.fill(&[&bytes[..3], &[], &bytes[3..]]).unwrap();
+            writer.write_blocks(offset as u64, buffer.blocks()).unwrap();
+            assert_eq!(writer.direct().is_some(), was_direct, "write {number} was not aligned");
 
             let end = offset + bytes.len();
             expected[offset..end].copy_from_slice(&bytes);

@@ -21,8 +21,8 @@ pub(crate) struct Garbage {
 }
 
 impl Garbage {
-    /// Deletes a small file durably and returns `None`, or renames a large one and returns it for
-    /// `shorten` to free.
+    /// Deletes a small file and returns `None`, or renames a large one and returns it for `shorten`
+    /// to free. Either way it starts the sync of the directory.
     pub(crate) fn discard(disk: &mut dyn Disk, path: &str) -> io::Result<Option<Garbage>> {
         let file = match disk.open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -31,12 +31,12 @@ impl Garbage {
         let len = file.size()?;
         if len <= TRIM_SLICE_LEN {
             disk.remove(path)?;
-            disk.sync_dir(parent(path))?;
+            disk.start_sync_dir(parent(path));
             return Ok(None);
         }
         let garbage = path.to_owned() + TEMPORARY;
         disk.rename(path, &garbage)?;
-        disk.sync_dir(parent(path))?;
+        disk.start_sync_dir(parent(path));
         Ok(Some(Garbage { path: garbage, has_name: true, file, len }))
     }
 

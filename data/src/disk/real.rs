@@ -3,35 +3,31 @@
 use std::cell::{Cell, RefCell};
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
-use nix::libc;
 use nix::sys::statfs::statfs;
 use nix::sys::statvfs::statvfs;
 
 use crate::directory::identity::{IDENTITY, IDENTITY_COPY};
 use crate::directory::lock::LOCK;
 use crate::directory::promised::PROMISED;
-use crate::disk::direct::{DirectReader, DirectWriter};
+use crate::disk::aio::{Operation, Requests};
+use crate::disk::direct::{OpenFile, read_fully};
 use crate::disk::usage::{DiskCall, DiskUsage};
-use crate::disk::write_buffer::WriteBuffer;
-use crate::disk::{Disk, File, write_zeros};
-use crate::limits::BLOCK_LEN;
+use crate::disk::{Completion, Disk, File, Request, write_zeros};
+use crate::limits::{BLOCK_LEN, READ_LEN_MAX};
 use crate::log::segment::LOG_DIR;
 use crate::snapshot::SNAPSHOT_DIR;
 
 /// The permissions of a node's directories. Only the owner may read keys, values and the disk id.
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
-
-/// The time for merely accepting a write above which a disk counts as congested.
-const CONGESTED: Duration = Duration::from_millis(20);
 
 /// A data directory in the real file system.
 #[derive(Debug)]
@@ -41,16 +37,11 @@ pub struct RealDisk {
     shared: Rc<Shared>,
 }
 
-/// The statistics and buffers that a `RealDisk` shares with its open files.
+/// The statistics and the request that a `RealDisk` shares with its open files.
 #[derive(Debug, Default)]
 struct Shared {
     usage: RefCell<DiskUsage>,
-    last_call_us: Cell<u64>,
-    last_sync_us: Cell<u64>,
-    /// The time until which `write_behind` does nothing, because its last call blocked.
-    congested_until: Cell<Option<Instant>>,
-    /// The buffer for the direct writes to all files.
-    write_buffer: RefCell<WriteBuffer>,
+    requests: RefCell<Requests>,
     on_read: RefCell<Option<Weak<dyn Fn()>>>,
 }
 
@@ -60,7 +51,6 @@ impl Shared {
         let start = Instant::now();
         let result = call();
         let took_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.last_call_us.set(took_us);
         self.usage.borrow_mut().add(kind, len as u64, took_us);
         result
     }
@@ -118,6 +108,16 @@ impl RealDisk {
         RealDisk::open(&dir)
     }
 
+    /// Lets requests run while their caller goes on. Until then each is carried out as it is
+    /// started. Returns a descriptor that signals every completion to an edge-triggered poll.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel refuses Linux AIO, for example under a seccomp filter.
+    pub fn use_aio(&self) -> io::Result<OwnedFd> {
+        self.shared.requests.borrow_mut().use_aio()
+    }
+
     /// Calls `callback` before each read, until the caller drops it. So the thread that loads a
     /// directory can do other work in between.
     pub fn on_read(&self, callback: &Rc<dyn Fn()>) {
@@ -163,10 +163,10 @@ impl RealDisk {
     }
 
     fn open_with(&self, path: &str, options: &OpenOptions) -> io::Result<Box<dyn File>> {
+        let file = self.shared.metadata(|| options.open(self.path(path)))?;
         Ok(Box::new(RealFile {
-            file: self.shared.metadata(|| options.open(self.path(path)))?,
-            direct: RefCell::default(),
-            write_us: Cell::default(),
+            file: Rc::new(OpenFile::new(file, self.writable)),
+            len_min: Cell::new(0),
             shared: self.shared.clone(),
         }))
     }
@@ -215,10 +215,26 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        let sync = || fs::File::open(self.path(dir))?.sync_all();
-        let result = self.shared.timed(DiskCall::Sync, 0, sync);
-        self.shared.last_sync_us.set(self.shared.last_call_us.get());
-        result
+        self.shared.timed(DiskCall::Sync, 0, || fs::File::open(self.path(dir))?.sync_all())
+    }
+
+    fn start_sync_dir(&mut self, dir: &str) {
+        self.shared.timed(DiskCall::Sync, 0, || {
+            let dir = fs::File::open(self.path(dir)).map(|dir| Rc::new(OpenFile::new(dir, false)));
+            self.shared.requests.borrow_mut().start(dir, Operation::SyncDir, &[]);
+        });
+    }
+
+    fn has_request(&self) -> bool {
+        self.shared.requests.borrow().has_request()
+    }
+
+    fn poll(&mut self) -> Option<Completion> {
+        self.shared.requests.borrow_mut().poll()
+    }
+
+    fn wait(&mut self) -> Completion {
+        self.shared.requests.borrow_mut().wait()
     }
 
     fn is_copy_on_write(&self) -> bool {
@@ -235,10 +251,6 @@ impl Disk for RealDisk {
         Some(found.blocks_available() * found.fragment_size())
     }
 
-    fn last_sync_us(&self) -> u64 {
-        self.shared.last_sync_us.get()
-    }
-
     fn usage(&self) -> DiskUsage {
         *self.shared.usage.borrow()
     }
@@ -246,116 +258,117 @@ impl Disk for RealDisk {
 
 #[derive(Debug)]
 struct RealFile {
-    file: fs::File,
-    direct: RefCell<Option<DirectWriter>>,
-    /// The time spent in direct writes since the last sync. They wait for the disk, so it counts as
-    /// part of the next sync.
-    write_us: Cell<u64>,
+    file: Rc<OpenFile>,
+    /// A length that the file is known to have, so that most writes need not ask for it.
+    len_min: Cell<u64>,
     shared: Rc<Shared>,
 }
 
 impl RealFile {
-    /// Reads until `buf` is full or the file ends.
-    fn fill(
+    /// Reads until `buf` is full or the file ends, in pieces between which `on_read` is called.
+    fn read(
         &self,
         offset: u64,
         buf: &mut [u8],
-        mut read_some: impl FnMut(&fs::File, u64, &mut [u8]) -> io::Result<usize>,
+        read_some: impl Fn(u64, &mut [u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
-        let mut read = 0;
-        while read < buf.len() {
-            if let Some(callback) = self.shared.on_read.borrow().as_ref().and_then(Weak::upgrade) {
-                callback();
-            }
-            match read_some(&self.file, offset + read as u64, &mut buf[read..]) {
-                Ok(0) => break,
-                Ok(count) => read += count,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+        self.shared.timed(DiskCall::Read, buf.len(), || {
+            read_fully(offset, buf, |offset, buf| {
+                self.announce_read();
+                let len = buf.len().min(READ_LEN_MAX);
+                read_some(offset, &mut buf[..len])
+            })
+        })
+    }
+
+    fn announce_read(&self) {
+        if let Some(callback) = self.shared.on_read.borrow().as_ref().and_then(Weak::upgrade) {
+            callback();
         }
-        Ok(read)
+    }
+
+    /// Reserves space without writing it. Returns false if the file system cannot.
+    fn try_allocate(&self, from: u64, to: u64) -> io::Result<bool> {
+        let len = (to - from).cast_signed();
+        let allocate =
+            || fallocate(&self.file.plain, FallocateFlags::empty(), from.cast_signed(), len);
+        match self.shared.metadata(allocate) {
+            Err(Errno::EOPNOTSUPP | Errno::EINTR) => Ok(false),
+            other => Ok(other.map(|()| true)?),
+        }
+    }
+
+    /// Makes the file at least `len` bytes long, because ext4 blocks in a write that extends it.
+    fn extend_to(&self, len: u64) -> io::Result<()> {
+        if self.len_min.get() < len {
+            let size = self.size()?;
+            if size < len {
+                self.try_allocate(size, len)?;
+            }
+            self.len_min.set(size.max(len));
+        }
+        Ok(())
     }
 }
 
 impl File for RealFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.shared.timed(DiskCall::Read, buf.len(), || {
-            self.fill(offset, buf, |file, offset, buf| file.read_at(buf, offset))
-        })
+        self.read(offset, buf, |offset, buf| self.file.plain.read_at(buf, offset))
     }
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
-        self.shared.timed(DiskCall::Read, buf.len(), || {
-            let mut reader = DirectReader::new(&self.file);
-            self.fill(offset, buf, |file, offset, buf| reader.read_some(file, offset, buf))
-        })
+        self.read(offset, buf, |offset, buf| self.file.read_direct(offset, buf))
     }
 
     fn size(&self) -> io::Result<u64> {
-        Ok(self.shared.metadata(|| self.file.metadata())?.len())
+        Ok(self.shared.metadata(|| self.file.plain.metadata())?.len())
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.shared.timed(DiskCall::Write, bytes.len(), || self.file.write_all_at(bytes, offset))
-    }
-
-    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let len = parts.iter().map(|part| part.len()).sum::<usize>().next_multiple_of(BLOCK_LEN);
-        let mut direct = self.direct.borrow_mut();
-        let writer = direct.get_or_insert_with(|| DirectWriter::new(&self.file));
-        let buffer = &mut self.shared.write_buffer.borrow_mut();
-        self.shared
-            .timed(DiskCall::Write, len, || writer.write(&self.file, buffer, offset, parts))?;
-        self.write_us.update(|us| us + self.shared.last_call_us.get());
-        Ok(())
+        let write = || self.file.plain.write_all_at(bytes, offset);
+        self.shared.timed(DiskCall::Write, bytes.len(), write)
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        let allocate = || {
-            fallocate(
-                &self.file,
-                FallocateFlags::empty(),
-                from.cast_signed(),
-                (to - from).cast_signed(),
-            )
-        };
-        match self.shared.metadata(allocate) {
-            Err(Errno::EOPNOTSUPP | Errno::EINTR) => write_zeros(self, from, to),
-            other => Ok(other?),
-        }
+        if self.try_allocate(from, to)? { Ok(()) } else { write_zeros(self, from, to) }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.shared.metadata(|| self.file.set_len(len))
-    }
-
-    #[expect(
-        unsafe_code,
-        reason = "no crate that we use has this call; it takes a descriptor that is open and \
-                  three numbers"
-    )]
-    fn write_behind(&self, offset: u64, len: u64) {
-        let (Ok(offset), Ok(len)) = (i64::try_from(offset), i64::try_from(len)) else { return };
-        let start = Instant::now();
-        if self.shared.congested_until.get().is_some_and(|until| start < until) {
-            return;
-        }
-        // SAFETY: it accesses no memory of this process.
-        self.shared.timed(DiskCall::Write, 0, || unsafe {
-            libc::sync_file_range(self.file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE)
-        });
-        // The call blocks while the queue of the disk is full. Like other work that can wait, it
-        // then gets a tenth of the time.
-        let took = start.elapsed();
-        self.shared.congested_until.set((CONGESTED < took).then(|| start + 10 * took));
+        self.len_min.set(0);
+        self.shared.metadata(|| self.file.plain.set_len(len))
     }
 
     fn sync(&self) -> io::Result<()> {
         // fdatasync also syncs a changed length.
-        let result = self.shared.timed(DiskCall::Sync, 0, || self.file.sync_data());
-        self.shared.last_sync_us.set(self.write_us.take() + self.shared.last_call_us.get());
-        result
+        self.shared.timed(DiskCall::Sync, 0, || self.file.plain.sync_data())
+    }
+
+    fn start(&self, request: Request<'_>) {
+        let start = |kind, len, prepared: io::Result<()>, operation, parts| {
+            let file = prepared.map(|()| self.file.clone());
+            let requests = &mut self.shared.requests.borrow_mut();
+            self.shared.timed(kind, len, || requests.start(file, operation, parts));
+        };
+        match request {
+            Request::Write { offset, parts, is_synced } => {
+                assert!(offset.is_multiple_of(BLOCK_LEN as u64), "a write within a block");
+                let len = parts.iter().map(|part| part.len()).sum::<usize>();
+                let len = len.next_multiple_of(BLOCK_LEN);
+                let prepared = self.extend_to(offset + len as u64);
+                let operation = Operation::Write { offset, is_synced };
+                if is_synced {
+                    self.shared.usage.borrow_mut().add(DiskCall::Write, len as u64, 0);
+                    start(DiskCall::Sync, 0, prepared, operation, parts);
+                } else {
+                    start(DiskCall::Write, len, prepared, operation, parts);
+                }
+            }
+            Request::Sync => start(DiskCall::Sync, 0, Ok(()), Operation::Sync, &[]),
+            Request::Read { offset, len } => {
+                self.announce_read();
+                start(DiskCall::Read, len, Ok(()), Operation::Read { offset, len }, &[]);
+            }
+        }
     }
 }
 
@@ -367,16 +380,54 @@ mod tests {
         fs::metadata(path).expect("it exists").permissions().mode() & 0o777
     }
 
+    fn run(disk: &mut RealDisk, file: &dyn File, request: Request<'_>) -> io::Result<Vec<u8>> {
+        file.start(request);
+        assert!(disk.has_request());
+        disk.wait().result
+    }
+
+    /// Returns a disk that carries out each request at once, and one with AIO if the kernel allows.
+    fn disks(dir: &Path) -> [RealDisk; 2] {
+        let disks = ["blocking", "aio"].map(|name| RealDisk::create(&dir.join(name)).unwrap());
+        let _ = disks[1].use_aio();
+        disks
+    }
+
     #[test]
     fn a_reused_write_buffer_leaks_no_old_bytes_into_the_next_file() {
         let dir = tempfile::tempdir().unwrap();
-        let mut disk = RealDisk::open(dir.path()).unwrap();
-        disk.create("first").unwrap().write_tail(0, &[b"old bytes"]).unwrap();
-        assert!(disk.shared.write_buffer.borrow().blocks().starts_with(b"old bytes"));
+        for mut disk in disks(dir.path()) {
+            for (name, bytes) in [("first", &b"old bytes"[..]), ("next", b"new")] {
+                let file = disk.create(name).unwrap();
+                let write = Request::Write { offset: 0, parts: &[bytes], is_synced: true };
+                run(&mut disk, &*file, write).unwrap();
+            }
+            assert!(fs::read(disk.path("next")).unwrap().starts_with(b"new\0\0\0"));
+        }
+    }
 
-        let next = disk.create("next").unwrap();
-        next.write_tail(0, &[b"new"]).unwrap();
-        assert!(fs::read(dir.path().join("next")).unwrap().starts_with(b"new\0\0\0"));
+    #[test]
+    fn requests_write_sync_and_read_the_same_with_and_without_aio() {
+        let dir = tempfile::tempdir().unwrap();
+        let bytes = Vec::from_iter((0..20_000_u32).map(|at| (at % 251).to_le_bytes()[0]));
+        for mut disk in disks(dir.path()) {
+            let file = disk.create("file").unwrap();
+            let (blocks, tail) = bytes.split_at(4 * BLOCK_LEN);
+            let parts = [&blocks[..7], &blocks[7..]];
+            run(&mut disk, &*file, Request::Write { offset: 0, parts: &parts, is_synced: false })
+                .unwrap();
+            file.write_at(blocks.len() as u64, tail).unwrap();
+            run(&mut disk, &*file, Request::Sync).unwrap();
+            for range in [0..20_000, 4_095..4_097, 19_999..20_000] {
+                let read = Request::Read { offset: range.start as u64, len: range.len() };
+                assert!(run(&mut disk, &*file, read).unwrap() == bytes[range]);
+            }
+            disk.start_sync_dir("");
+            disk.wait().result.unwrap();
+            disk.start_sync_dir("missing");
+            assert_eq!(disk.wait().result.unwrap_err().kind(), io::ErrorKind::NotFound);
+            assert!(!disk.has_request() && disk.poll().is_none());
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Counts the calls that a node makes to its disk, and the time that it waits for them.
+//! Counts the calls that a node makes to its disk, and the time that they take.
 
 use strum::{IntoStaticStr, VariantArray};
 

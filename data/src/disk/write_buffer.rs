@@ -1,4 +1,4 @@
-//! The memory from which a direct write goes to the disk.
+//! The memory from which a direct write goes to the disk, and into which a direct read comes.
 //!
 //! Each entry of a write's scatter-gather list takes time. Ordinary memory needs one for every
 //! page, so the buffer asks for transparent huge pages.
@@ -29,6 +29,11 @@ impl WriteBuffer {
             .map_or(&[], |memory| &memory[self.content.clone()])
     }
 
+    pub(crate) fn blocks_mut(&mut self) -> &mut [u8] {
+        let memory = self.long.as_mut().or(self.kept.as_mut());
+        memory.map_or(&mut [], |memory| &mut memory[self.content.clone()])
+    }
+
     /// Replaces the content with the parts, and zeros up to the end of their last block.
     pub(crate) fn fill(&mut self, parts: &[&[u8]]) -> io::Result<()> {
         let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -42,7 +47,7 @@ impl WriteBuffer {
 
     /// Discards the content, and returns `len` aligned bytes for the new content. They are not
     /// zeroed.
-    fn reset(&mut self, len: usize) -> io::Result<&mut [u8]> {
+    pub(crate) fn reset(&mut self, len: usize) -> io::Result<&mut [u8]> {
         self.content = 0..0;
         let long = self.long.take().filter(|long| len <= long.len());
         let (memory, alignment) = if len > DIRECT_KEPT_LEN {

@@ -48,8 +48,8 @@ impl FreeSegments {
         self.count() * self.segment_len
     }
 
-    /// Moves a segment from the log to the free list, by a durable rename. Returns false, and
-    /// changes nothing, if it has an unusual length.
+    /// Moves a segment from the log to the free list, and starts the sync of its new name.
+    /// Returns false, and changes nothing, if it has an unusual length.
     pub(crate) fn try_add(&mut self, disk: &mut dyn Disk, name: SegmentName) -> io::Result<bool> {
         let path = name.path() + FREE;
         if !exists(disk, &name.path())? || disk.open(&name.path())?.size()? != self.segment_len {
@@ -57,7 +57,7 @@ impl FreeSegments {
         }
         disk.rename(&name.path(), &path)?;
         // Otherwise a crash could bring it back without the next one, which looks like damage.
-        disk.sync_dir(LOG_DIR)?;
+        disk.start_sync_dir(LOG_DIR);
         self.paths.push_back(path);
         Ok(true)
     }

@@ -29,7 +29,9 @@ use crc32c::crc32c;
 use raft::ClusterId;
 
 use crate::checksum::BatchLocation;
-use crate::disk::{Disk, File, create_anew, list_existing, nonzero_len, write_zeros};
+use crate::disk::{
+    Disk, File, Request, create_anew, finish_request, list_existing, nonzero_len, write_zeros,
+};
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{
@@ -132,7 +134,8 @@ impl SegmentHeader {
     }
 }
 
-/// An open segment file to which batches are appended. The caller syncs its file.
+/// An open segment file to which batches are appended. Each is one synced write, whose completion
+/// the caller awaits.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) header: SegmentHeader,
@@ -141,7 +144,7 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// Creates a segment file filled with zeros, and writes its header and a first batch without
-    /// entries.
+    /// entries. The caller syncs the file.
     pub(crate) fn create(
         disk: &mut dyn Disk,
         header: SegmentHeader,
@@ -149,33 +152,34 @@ impl Segment {
     ) -> io::Result<Segment> {
         let file = create_anew(disk, &header.name.path())?;
         write_zeros(&*file, 0, header.size)?;
-        Segment::begin(file, header, fields)
+        let segment = Segment::begin(file, header, fields);
+        finish_request(disk).map(|()| segment)
     }
 
-    /// Turns a prepared file into a segment by writing the segment header and a batch without
-    /// entries.
+    /// Turns a prepared file into a segment, by starting to write the segment header and a batch
+    /// without entries.
     pub(crate) fn begin(
         file: Box<dyn File>,
         header: SegmentHeader,
         fields: &BatchFields,
-    ) -> io::Result<Segment> {
+    ) -> Segment {
         let segment = Segment { header, file };
-        segment.write(0, &header.encode(), fields, 0, &[])?;
-        Ok(segment)
+        segment.write(0, &header.encode(), fields, 0, &[]);
+        segment
     }
 
-    /// Writes a batch of these encoded entries, and returns where it ends.
+    /// Starts to write a batch of these encoded entries, and returns where it ends.
     pub(crate) fn write_batch(
         &self,
         offset: u64,
         fields: &BatchFields,
         entry_count: u32,
         entries: &[u8],
-    ) -> io::Result<u64> {
+    ) -> u64 {
         self.write(offset, &[], fields, entry_count, entries)
     }
 
-    /// Writes `head`, a batch, their trailer and the end mark from `start` on, with one call.
+    /// Writes `head`, a batch, their trailer and the end mark from `start` on, with one request.
     /// Returns where the batch ends.
     fn write(
         &self,
@@ -184,7 +188,7 @@ impl Segment {
         fields: &BatchFields,
         entry_count: u32,
         entries: &[u8],
-    ) -> io::Result<u64> {
+    ) -> u64 {
         let location = self.header.location(start + head.len() as u64);
         let (batch, zeros) = batch::header_and_padding(&location, fields, entry_count, entries);
         let body_end = &zeros[..zeros.len() % batch::ALIGNMENT];
@@ -194,8 +198,9 @@ impl Segment {
         let bytes_left =
             self.header.size.checked_sub(end).expect("the batch fits into the segment");
         let end_mark = location.salt.end_mark(bytes_left);
-        self.file.write_tail(start, &[head, &batch, entries, zeros, &trailer, end_mark])?;
-        Ok(end)
+        let parts = &[head, &batch, entries, zeros, &trailer, end_mark];
+        self.file.start(Request::Write { offset: start, parts, is_synced: true });
+        end
     }
 }
 

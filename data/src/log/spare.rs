@@ -1,5 +1,5 @@
 //! The file of the next segment, prepared in advance so that no save has to wait for it. No step
-//! makes more than one sync.
+//! starts more than one request.
 //!
 //! A new file is filled with zeros in slices, and synced. A write over blocks that are on disk
 //! already changes no metadata, so its sync waits only for data. While batches are long, slices are
@@ -14,7 +14,7 @@ use std::io;
 use raft::ClusterId;
 
 use crate::disk::{
-    Disk, File, create_anew, exists, is_lost, never_retried, salvage_file, write_zeros,
+    Disk, File, Request, create_anew, exists, is_lost, never_retried, salvage_file, start_zeros,
 };
 use crate::limits::{
     BLOCK_LEN, LONG_BATCH_LEN, PREPARE_LEAD, PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX,
@@ -38,6 +38,8 @@ pub(crate) struct Spare {
     is_recycled: bool,
     /// How many bytes of the file are written or allocated.
     filled: u64,
+    /// The end of the slice of zeros that is being written.
+    filling_to: Option<u64>,
     /// How many of the filled bytes are synced.
     synced: u64,
     is_name_synced: bool,
@@ -51,6 +53,7 @@ impl Spare {
             file: None,
             is_recycled: false,
             filled: 0,
+            filling_to: None,
             synced: 0,
             is_name_synced: false,
         }
@@ -122,11 +125,12 @@ impl Spare {
         self.is_recycled = true;
         self.filled = self.size;
         self.synced = self.size;
-        self.sync_name(disk)
+        self.sync_name(disk);
+        Ok(())
     }
 
-    /// Takes one step of preparation, which fills a slice of the file without waiting for the disk.
-    /// Once all are filled, it syncs them, and then the name of the file.
+    /// Starts one step of preparation, which fills a slice of the file. Once all are filled, it
+    /// syncs them, and then the name of the file. The result of its request goes to `finish_step`.
     pub(crate) fn prepare_slice(
         &mut self,
         disk: &mut dyn Disk,
@@ -141,34 +145,32 @@ impl Spare {
             let slice = (2 * last_batch_len).clamp(PREPARE_SLICE_LEN, PREPARE_SLICE_LEN_MAX);
             let to = self.size.min(self.filled + slice);
             if last_batch_len < LONG_BATCH_LEN {
-                write_zeros(&**file, self.filled, to)?;
-                file.write_behind(self.filled, to - self.filled);
+                // The file of the last process may end within a block.
+                let from = self.filled - self.filled % BLOCK_LEN as u64;
+                start_zeros(&**file, from, usize::try_from(to - from).expect("a slice is short"));
+                self.filling_to = Some(to);
             } else {
                 file.allocate(self.filled, to)?;
+                self.filled = to;
             }
-            self.filled = to;
         } else if self.synced < self.size {
-            file.sync().map_err(never_retried)?;
+            file.start(Request::Sync);
             self.synced = self.size;
         } else {
-            self.sync_name(disk)?;
+            self.sync_name(disk);
         }
         Ok(())
     }
 
-    fn sync_name(&mut self, disk: &mut dyn Disk) -> io::Result<()> {
-        disk.sync_dir(LOG_DIR).map_err(never_retried)?;
+    /// Takes the result of a step's request. Only a slice of zeros may be tried again.
+    pub(crate) fn finish_step(&mut self, result: io::Result<()>) -> io::Result<()> {
+        let Some(to) = self.filling_to.take() else { return result.map_err(never_retried) };
+        result.map(|()| self.filled = to)
+    }
+
+    fn sync_name(&mut self, disk: &mut dyn Disk) {
+        disk.start_sync_dir(LOG_DIR);
         self.is_name_synced = true;
-        Ok(())
-    }
-
-    /// Finishes the preparation at once, with enough capacity for a batch of this length.
-    pub(crate) fn make_ready(&mut self, disk: &mut dyn Disk, batch_len: u64) -> io::Result<()> {
-        self.reserve(disk, batch_len)?;
-        while !self.is_ready() {
-            self.prepare_slice(disk, batch_len)?;
-        }
-        Ok(())
     }
 
     /// Enlarges the planned segment to hold a batch of this length, and restarts its preparation if
@@ -184,19 +186,17 @@ impl Spare {
         Ok(())
     }
 
-    /// Turns the prepared file into the log's new segment, by writing and syncing its start.
+    /// Turns the prepared file into the log's new segment, by starting to write its beginning.
     /// The preparation must be complete.
     pub(crate) fn begin(
         &mut self,
         cluster_id: ClusterId,
         salt: Salt,
         fields: &BatchFields,
-    ) -> io::Result<Segment> {
+    ) -> Segment {
         let Spare { name, size, is_recycled, .. } = *self;
         let header = SegmentHeader { cluster_id, name, size, salt, is_recycled };
-        let segment = Segment::begin(self.file.take().expect("it is ready"), header, fields)?;
-        segment.file.sync()?;
-        Ok(segment)
+        Segment::begin(self.file.take().expect("it is ready"), header, fields)
     }
 }
 
@@ -211,8 +211,12 @@ mod tests {
         let mut disk = crate::FakeDisk::new();
         disk.make_dir(LOG_DIR).unwrap();
         let mut spare = Spare::new(SegmentName(2), SEGMENT_LEN_MIN);
-        spare.prepare_slice(&mut disk, 0).unwrap();
+        let mut step = |disk: &mut crate::FakeDisk| {
+            spare.prepare_slice(disk, 0).unwrap();
+            spare.finish_step(crate::disk::finish_request(disk))
+        };
+        step(&mut disk).unwrap();
         disk.full_after(0);
-        assert!(!is_no_space(&spare.prepare_slice(&mut disk, 0).unwrap_err()));
+        assert!(!is_no_space(&step(&mut disk).unwrap_err()));
     }
 }

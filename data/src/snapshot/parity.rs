@@ -14,7 +14,7 @@ use crc32c::crc32c_append;
 use raft::{ClusterId, EntryId};
 
 use crate::checksum::location_crc;
-use crate::disk::{Disk, exists, salvage, salvage_file};
+use crate::disk::{Disk, Request, exists, salvage, salvage_file};
 use crate::limits::{BLOCK_LEN, READ_LEN_MAX, SNAPSHOT_CHUNK_LEN};
 use crate::parity::{Parity, xor};
 use crate::snapshot::{SnapshotDecoder, is_chunk, snapshot_path};
@@ -48,17 +48,17 @@ impl SnapshotParity {
         Ok(saved.is_some_and(|saved| saved.parity == self.parity))
     }
 
-    /// Makes one sync towards saving this parity, and returns whether it is saved now. Creating the
-    /// file takes a step of its own.
+    /// Starts one request towards saving this parity, and returns whether it is the last. Creating
+    /// the file takes a step of its own.
     pub(crate) fn save_step(&self, disk: &mut dyn Disk, cluster_id: ClusterId) -> io::Result<bool> {
         if !exists(disk, PARITY)? {
-            return disk.create(PARITY).and_then(|_| disk.sync_dir("")).map(|()| false);
+            disk.create(PARITY)?;
+            disk.start_sync_dir("");
+            return Ok(false);
         }
-        let mut bytes = self.encode(cluster_id);
-        bytes.resize(2 * BLOCK_LEN, 0); // a write of part of a block would have to read it first
-        let file = disk.open(PARITY)?;
-        file.write_at(0, &bytes)?;
-        file.sync().map(|()| true)
+        let parts = &[&self.encode(cluster_id)[..]];
+        disk.open(PARITY)?.start(Request::Write { offset: 0, parts, is_synced: true });
+        Ok(true)
     }
 
     fn encode(&self, cluster_id: ClusterId) -> Vec<u8> {

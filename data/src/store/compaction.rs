@@ -15,103 +15,124 @@
 //! like any other: a new segment would first have to be filled with zeros, and on a full disk there
 //! may be none.
 
-use raft::{EntryId, HardState, Index, Terms};
+use std::io;
+
+use raft::{EntryId, HardState, Index, SaveId, Terms};
 
 use crate::disk::garbage::Garbage;
-use crate::disk::is_lost;
 use crate::error::StoreError;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::log::batch::{self, BatchFields};
 use crate::log::segment::{LOG_DIR, SegmentName};
-use crate::snapshot::files::store_error;
+use crate::snapshot::files::{Unfinished, store_error};
 use crate::snapshot::parity::PARITY;
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotInfo, SnapshotMeta, snapshot_path};
-use crate::store::{HARD_STATE_LEN, Store, io_error};
+use crate::store::requests::Job;
+use crate::store::{HARD_STATE_LEN, SaveStatus, Store, io_error};
 
 impl Store {
-    /// Starts a snapshot of the state after `meta.last`. That entry is applied, and not older than
-    /// the newest snapshot. Only one can be taken at a time.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the file cannot be created although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
+    /// Begins a snapshot of the state after `meta.last`. That entry is applied, and not older than
+    /// the newest snapshot. It need not be saved yet. Only one snapshot can be taken at a time.
     ///
     /// # Panics
     ///
-    /// If the log does not hold `meta.last`, if a newer snapshot exists, or if one is being taken.
-    pub fn begin_snapshot(&mut self, meta: SnapshotMeta) -> Result<(), StoreError> {
-        assert!(
-            self.holds(meta.last),
-            "a snapshot of {}, which the log does not hold: it would take the log's place",
-            meta.last
-        );
-        self.poison_on_error(|store| store.snapshots.begin(&mut *store.disk, meta))
+    /// If a newer snapshot exists, or if one is being taken.
+    pub fn begin_snapshot(&mut self, meta: SnapshotMeta) {
+        self.snapshots.begin(meta);
     }
 
-    /// Appends content to the snapshot that is being taken. Does nothing if the snapshot was
-    /// aborted: see `snapshot_in_progress`.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the write fails although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
+    /// Appends content to the snapshot that is being taken, so far only in memory. Does nothing if
+    /// the snapshot was aborted: see `snapshot_in_progress`.
     ///
     /// # Panics
     ///
-    /// If it is called between `end_snapshot` and `finish_snapshot`.
-    pub fn write_snapshot(&mut self, content: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write(&mut *store.disk, content))
+    /// If it is called after `end_snapshot`.
+    pub fn write_snapshot(&mut self, content: &[u8]) {
+        self.snapshots.write(content);
     }
 
-    /// Syncs an unfinished snapshot, taken or received, if much of it is not synced yet. Returns
-    /// whether there was one.
+    /// Notes that an unfinished snapshot has all its bytes, so that `snapshot_step` writes and
+    /// syncs the rest.
+    pub fn end_snapshot(&mut self, which: Unfinished) {
+        self.snapshots.end(which);
+    }
+
+    /// Returns how many bytes of an unfinished snapshot wait in memory for `snapshot_step`.
+    pub fn unwritten_len(&self, which: Unfinished) -> u64 {
+        self.snapshots.unwritten_len(which)
+    }
+
+    /// Starts the next write or sync of an unfinished snapshot. Returns false if there is none. A
+    /// full disk aborts the snapshot, without an error.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Io`] if the sync fails although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
-    pub fn sync_snapshot_part(&mut self) -> Result<bool, StoreError> {
-        self.poison_on_error(|store| store.snapshots.sync_part(&mut *store.disk))
+    /// [`StoreError::Io`] if the file cannot be created, written or synced although the disk is not
+    /// full, and [`StoreError::Poisoned`] after an earlier failure.
+    pub fn snapshot_step(&mut self, which: Unfinished) -> Result<bool, StoreError> {
+        self.step(|store| {
+            let Some(kind) = store.snapshots.step(&mut *store.disk, which)? else {
+                return Ok(false);
+            };
+            store.expect(Job::Snapshot(which, kind));
+            store.follow_up().map(|()| true)
+        })
     }
 
-    /// Writes the end of the snapshot, and syncs the file. Returns false if that is done already.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the write or sync fails although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
-    pub fn end_snapshot(&mut self) -> Result<bool, StoreError> {
-        self.poison_on_error(|store| store.snapshots.end(&mut *store.disk))
+    /// Whether `finish_snapshot` takes only one step: the snapshot is synced, and the log on disk
+    /// has its last entry.
+    pub fn can_finish_snapshot(&self) -> bool {
+        self.snapshots.is_synced(Unfinished::Own)
+            && self.snapshots.taking().is_some_and(|last| self.holds(last))
     }
 
-    /// Completes the snapshot that is being taken, and makes it the newest, durably. After
-    /// `end_snapshot` that takes one sync. `trim_slice` deletes older ones. `None`: it was aborted
-    /// because the disk is full.
+    /// Completes the snapshot that is being taken, makes it the newest, and starts the sync of its
+    /// name. `trim_slice` deletes older ones. `None`: it was aborted because the disk is full.
     ///
     /// # Errors
     ///
     /// [`StoreError::Io`] if the file cannot be written, renamed or synced, and
     /// [`StoreError::Poisoned`] after an earlier failure.
+    ///
+    /// # Panics
+    ///
+    /// If the log on disk does not hold the snapshot's last entry.
     pub fn finish_snapshot(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
-        let finished = self.poison_on_error(|store| store.snapshots.finish(&mut *store.disk))?;
-        self.count_below_snapshot();
-        Ok(finished)
+        if let Some(last) = self.snapshots.taking() {
+            assert!(
+                self.holds(last),
+                "a snapshot of {last}, which the log does not hold: it would take the log's place"
+            );
+        }
+        self.publish(Unfinished::Own)
     }
 
-    /// Aborts the snapshot that is being taken, if there is one.
+    fn publish(&mut self, which: Unfinished) -> Result<Option<SnapshotInfo>, StoreError> {
+        self.end_snapshot(which);
+        while self.snapshot_step(which)? {}
+        self.step(|store| {
+            let published = store.snapshots.publish(&mut *store.disk, which)?;
+            // If this fails, it is unknown whether the name is durable, so it is an error.
+            store.expect_sync(SNAPSHOT_DIR, "sync");
+            store.count_below_snapshot();
+            store.follow_up().map(|()| published)
+        })
+    }
+
+    /// Aborts an unfinished snapshot, if there is one. Its file is deleted once the disk is free.
     ///
     /// # Errors
     ///
     /// [`StoreError::Io`] if its file cannot be deleted, and [`StoreError::Poisoned`] after an
     /// earlier failure.
-    pub fn abort_snapshot(&mut self) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.abort(&mut *store.disk))
+    pub fn abort_snapshot(&mut self, which: Unfinished) -> Result<(), StoreError> {
+        self.snapshots.abort(which);
+        self.poison_on_error(Store::follow_up)
     }
 
     /// Whether a snapshot is being taken. A full disk aborts it, without an error.
     pub fn snapshot_in_progress(&self) -> bool {
-        self.snapshots.is_taking()
+        self.snapshots.taking().is_some()
     }
 
     /// Whether the last snapshot, taken or received, was aborted because the disk was full. Reset
@@ -124,58 +145,25 @@ impl Store {
         self.snapshots.newest()
     }
 
-    /// Appends at most `len_max` bytes of a complete snapshot's file to `out`, from `offset` on;
-    /// none after its end. Returns the length of the file. `None`: this snapshot does not exist
-    /// (any more), or cannot be read.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the read fails for another reason than lost data, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
-    pub fn read_snapshot(
-        &mut self,
-        last: EntryId,
-        offset: u64,
-        len_max: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<Option<u64>, StoreError> {
-        self.poison_on_error(|store| {
-            match store.snapshots.read(&mut *store.disk, last, offset, len_max, out) {
-                Err(StoreError::Io { file, source, .. }) if is_lost(&source) => {
-                    if store.snapshot().is_some_and(|newest| newest.meta.last == last) {
-                        store.found_in_snapshot(format!("{file}: {source}"));
-                    }
-                    Ok(None)
-                }
-                read => read,
-            }
-        })
-    }
-
     /// Keeps these snapshots even if a newer one is taken, and releases all others.
     pub fn pin_snapshots(&mut self, pinned: impl IntoIterator<Item = EntryId>) {
         self.snapshots.pin(pinned.into_iter().collect());
     }
 
-    /// Starts to receive a snapshot from a peer. Aborts an earlier one.
+    /// Begins to receive a snapshot from a peer. Aborts an earlier one.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Io`] if the file cannot be created although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
+    /// Those of [`Store::abort_snapshot`].
     pub fn begin_incoming(&mut self, last: EntryId) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.begin_incoming(&mut *store.disk, last))
+        self.snapshots.begin_incoming(last);
+        self.poison_on_error(Store::follow_up)
     }
 
-    /// Appends bytes to the snapshot file that is being received. Does nothing if the snapshot was
-    /// aborted: see `incoming_len`.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the write fails although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
-    pub fn write_incoming(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.write_incoming(&mut *store.disk, bytes))
+    /// Appends bytes to the snapshot that is being received, so far only in memory. Does nothing if
+    /// the snapshot was aborted: see `incoming_len`.
+    pub fn write_incoming(&mut self, bytes: &[u8]) {
+        self.snapshots.write_incoming(bytes);
     }
 
     /// Returns the last entry of the snapshot that is being received, and its length so far, from
@@ -184,43 +172,18 @@ impl Store {
         self.snapshots.incoming_len()
     }
 
-    /// Returns how many bytes of the snapshot that is being received are not synced yet.
-    pub fn incoming_unsynced_len(&self) -> u64 {
-        self.snapshots.incoming_unsynced_len()
-    }
-
-    /// Aborts the snapshot that is being received, if there is one.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if its file cannot be deleted, and [`StoreError::Poisoned`] after an
-    /// earlier failure.
-    pub fn abort_incoming(&mut self) -> Result<(), StoreError> {
-        self.poison_on_error(|store| store.snapshots.abort_incoming(&mut *store.disk))
-    }
-
-    /// Syncs the snapshot that is being received. Returns false if there was nothing to sync.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError::Io`] if the sync fails although the disk is not full, and
-    /// [`StoreError::Poisoned`] after an earlier failure.
-    pub fn sync_incoming(&mut self) -> Result<bool, StoreError> {
-        self.poison_on_error(|store| store.snapshots.sync_incoming(&mut *store.disk))
-    }
-
-    /// Returns whether a received snapshot can be installed quickly: `sync_incoming` and
-    /// `segment_step` have done their part, so `finish_incoming` and `install` take one sync
-    /// each.
+    /// Returns whether a received snapshot can be installed without waiting for the disk, because
+    /// `snapshot_step` and `segment_step` have done their part.
     pub fn is_ready_to_install(&self) -> bool {
-        self.snapshots.incoming_unsynced_len() == 0
+        !self.is_busy()
+            && self.snapshots.is_synced(Unfinished::Incoming)
             && (self.no_space || self.can_write_now(batch::padded_len(0)))
     }
 
-    /// Makes the received snapshot the newest, durably. The caller has verified all of it with a
-    /// `SnapshotDecoder`. If the log does not have its last entry, call `install` before saving
-    /// anything else; so no save may be pending. `None`: it was aborted, because the disk is full
-    /// or because it is not newer than the newest.
+    /// Makes the received snapshot the newest, and starts the sync of its name. The caller has
+    /// verified all of it with a `SnapshotDecoder`. If the log does not have its last entry, call
+    /// `install` before saving anything else; so no save may be pending. `None`: it was aborted,
+    /// because the disk is full or because it is not newer than the newest.
     ///
     /// # Errors
     ///
@@ -229,15 +192,11 @@ impl Store {
     pub fn finish_incoming(&mut self) -> Result<Option<SnapshotInfo>, StoreError> {
         // Secure disk space for the base batch first: once the snapshot has its name, the
         // installation must succeed.
-        if !self.ensure_writable(batch::padded_len(0))? {
-            self.poison_on_error(|store| {
-                store.snapshots.abort_incoming_for_space(&mut *store.disk)
-            })?;
+        let batch_len = batch::padded_len(0);
+        if self.no_space && !self.can_write_now(batch_len) || !self.ensure_writable(batch_len)? {
+            self.snapshots.abort_for_space(Unfinished::Incoming);
         }
-        let finished =
-            self.poison_on_error(|store| store.snapshots.finish_incoming(&mut *store.disk))?;
-        self.count_below_snapshot();
-        Ok(finished)
+        self.publish(Unfinished::Incoming)
     }
 
     /// Whether the log has this entry, or begins right after it.
@@ -248,7 +207,8 @@ impl Store {
     }
 
     /// Replaces the log by an empty one that begins after the newest snapshot, and saves
-    /// `hard_state`. Durable when it returns. Staged entries that were not saved are dropped.
+    /// `hard_state`. On disk that counts as the save `id`. Staged entries that were not saved are
+    /// dropped.
     ///
     /// # Errors
     ///
@@ -259,25 +219,45 @@ impl Store {
     ///
     /// If the newest snapshot does not end with `last`, if a save is pending, or if `hard_state`
     /// contradicts the log or the snapshot.
-    pub fn install(&mut self, last: EntryId, hard_state: HardState) -> Result<(), StoreError> {
+    pub fn install(
+        &mut self,
+        id: SaveId,
+        last: EntryId,
+        hard_state: HardState,
+    ) -> Result<SaveStatus, StoreError> {
+        self.begin_after(last, hard_state, Some(id))?;
+        Ok(self.poll_saved()?.map_or(SaveStatus::Pending, |_| SaveStatus::Synced))
+    }
+
+    /// Starts to write the batch that makes the log begin after `last`, or has it follow the
+    /// request in flight.
+    pub(super) fn begin_after(
+        &mut self,
+        last: EntryId,
+        hard_state: HardState,
+        id: Option<SaveId>,
+    ) -> Result<(), StoreError> {
         assert_eq!(
             self.snapshot().map(|newest| newest.meta.last),
             Some(last),
             "an installation of what is not the newest snapshot"
         );
-        let fields = BatchFields::base(last, hard_state);
+        let has_room = self.ensure_writable(batch::padded_len(0))?;
         self.poison_on_error(|store| {
-            assert!(
-                store.pending.is_none() && store.waiting.is_none(),
-                "an installation while a save is under way"
-            );
-            store.put_batch(&fields, 0)?;
-            store.current.file.sync().map_err(io_error(store.current.header.name, "sync"))
-        })?;
-        self.hard_state = hard_state;
-        self.commit_index = last.index;
-        self.sealed = false;
-        self.record_vote()
+            assert!(store.is_idle(), "an installation while a save is under way");
+            if !has_room {
+                return Err(io_error(store.spare.name, "preparing")(
+                    io::ErrorKind::StorageFull.into(),
+                ));
+            }
+            store.put_batch(&BatchFields::base(last, hard_state), 0)?;
+            store.hard_state = hard_state;
+            store.commit_index = last.index;
+            store.sealed = false;
+            store.pending = id;
+            store.note_vote();
+            store.follow_up()
+        })
     }
 
     /// Drops the log entries up to `to`, if they are not dropped already. They can no longer be
@@ -373,17 +353,11 @@ impl Store {
         bytes_max.map_or(0, |bytes_max| bytes_max / self.segment_len + 1)
     }
 
-    /// Whether unneeded files can be freed now. Then call `trim_slice` once per tick.
+    /// Whether `trim_slice` can free unneeded files now.
     pub fn needs_trim(&self) -> bool {
-        // Not while a save is pending, since it may be the first batch of its segment. But a save
-        // that waits for disk space is not written yet, and this may free some.
-        let is_settled = self.pending.is_none() && self.is_segment_recorded();
+        // A save that waits for disk space does not keep the disk busy, and this may free some.
+        let is_settled = !self.is_busy() && self.is_segment_recorded();
         !self.poisoned && is_settled && self.has_unneeded_files()
-    }
-
-    /// Whether the next `trim_slice` may make a sync.
-    pub fn trim_will_sync(&self) -> bool {
-        self.garbage.is_none() && self.snapshots.garbage.is_empty()
     }
 
     pub fn has_unneeded_files(&self) -> bool {
@@ -395,10 +369,10 @@ impl Store {
         unneeded || self.free.count() > self.free_count_max()
     }
 
-    /// Returns whether deleting unneeded files is urgent, because the disk is full or one
-    /// `trim_slice` per tick cannot keep up.
+    /// Returns whether deleting unneeded files is urgent, because the disk is full or the calls
+    /// of `trim_slice` do not keep up.
     pub fn trim_is_urgent(&self) -> bool {
-        // A small log may get small snapshots faster than one per tick.
+        // A small log may get small snapshots faster than they are deleted.
         self.is_disk_full()
             || self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0
             || self.snapshots.removable_count() > TRIM_LATE_SNAPSHOTS
@@ -415,7 +389,7 @@ impl Store {
         if !self.needs_trim() && !self.poisoned {
             return Ok(());
         }
-        self.poison_on_error(|store| {
+        self.step(|store| {
             if let Some(garbage) = store.garbage.take().or_else(|| store.snapshots.garbage.pop()) {
                 let slice_len = TRIM_SLICE_LEN.max(TRIM_PACE * store.last_batch_len);
                 let path = garbage.path().to_owned();
@@ -424,11 +398,9 @@ impl Store {
                     .map_err(|source| StoreError::Io { file: path, what: "removing", source })?;
                 return Ok(());
             }
-            if store
-                .snapshots
-                .save_parity(&mut *store.disk)
-                .map_err(store_error(PARITY, "write"))?
-            {
+            let parity = store.snapshots.parity_step(&mut *store.disk);
+            if let Some(is_last) = parity.map_err(store_error(PARITY, "write"))? {
+                store.expect(Job::Parity { is_last });
                 return Ok(());
             }
             let path = match store.snapshots.removable() {
@@ -446,11 +418,11 @@ impl Store {
                     };
                     store.garbage =
                         store.free.discard(&mut *store.disk, is_urgent).map_err(failed)?;
+                    store.expect_sync(LOG_DIR, "removing");
                     return Ok(());
                 }
                 None => {
                     let name = store.oldest;
-                    store.reader.take_if(|reader| reader.segment == name);
                     store.oldest = name.next();
                     // A segment that may be damaged is not recycled.
                     let is_wanted = store.free.count() < store.free_count_max()
@@ -461,17 +433,15 @@ impl Store {
                             .try_add(&mut *store.disk, name)
                             .map_err(io_error(name, "removing"))?
                     {
+                        store.expect_sync(&name.path(), "removing");
                         return Ok(());
                     }
                     name.path()
                 }
             };
-            let discarded = Garbage::discard(&mut *store.disk, &path);
-            store.garbage = discarded.map_err(|source| StoreError::Io {
-                file: path,
-                what: "removing",
-                source,
-            })?;
+            store.garbage = Garbage::discard(&mut *store.disk, &path)
+                .map_err(store_error(&path, "removing"))?;
+            store.expect_sync(&path, "removing");
             Ok(())
         })
     }
@@ -550,5 +520,6 @@ impl Store {
         self.loaded.clear();
         self.replay_cache.evict(Index(u64::MAX));
         self.unsaved = None;
+        self.syncing_from = None;
     }
 }

@@ -19,12 +19,14 @@ pub(super) struct Recorded {
     pub(super) segment: u64,
     /// The `Promised::sequence` of the last change that must reach both files without delay.
     urgent: u64,
+    /// The first `Promised::sequence` at which the record has the term and vote of the last batch.
+    vote: u64,
 }
 
 impl Recorded {
     /// Returns a tracker for which both copies on disk already hold the record `promised`.
     pub(super) fn up_to_date(promised: &Promised) -> Recorded {
-        Recorded { files: [promised.sequence; 2], segment: 0, urgent: 0 }
+        Recorded { files: [promised.sequence; 2], segment: 0, urgent: 0, vote: 0 }
     }
 
     /// Returns the sequence number of the last change that has reached both `promised` and
@@ -45,8 +47,8 @@ impl Store {
         self.recorded.urgent = self.change_record(|promised| promised.roster = roster);
     }
 
-    /// Notes that the log is applied up to `index`. The next record in `promised` says that it is
-    /// committed, which costs no sync of its own.
+    /// Notes that the log is both applied and saved up to `index`. The next record in `promised`
+    /// says that it is committed, which costs no sync of its own.
     pub fn set_applied(&mut self, index: Index) {
         self.applied_index = index;
     }
@@ -75,30 +77,33 @@ impl Store {
         self.recorded.in_both() < self.promised.sequence
     }
 
-    /// Brings one of the two copies of the metadata file `promised` up to date, with one sync. That
-    /// is the older file, so that a torn write loses nothing.
+    /// Starts to bring one of the two copies of the metadata file `promised` up to date. That is
+    /// the older file, so that a torn write loses nothing.
     ///
     /// # Errors
     ///
     /// [`StoreError::Io`] if the write or sync fails, and [`StoreError::Poisoned`] after an earlier
     /// failure.
     pub fn record_step(&mut self) -> Result<(), StoreError> {
-        if self.pending.is_none() && self.has_unrecorded_reach() {
+        self.step(Store::start_record)
+    }
+
+    pub(super) fn start_record(&mut self) -> Result<(), StoreError> {
+        if self.has_unrecorded_reach() {
             self.change_record(|_| {});
         }
-        self.poison_on_error(|store| {
-            let promised = &store.promised;
-            let files = &mut store.recorded.files;
-            let older = usize::from(files[1] < files[0]);
-            files[older] = promised.sequence;
-            promised
-                .write_copy(&mut *store.disk, &store.identity, PROMISED[older])
-                .map_err(store_error(PROMISED[older], "write"))
-        })
+        let files = &mut self.recorded.files;
+        let older = usize::from(files[1] < files[0]);
+        files[older] = self.promised.sequence;
+        self.promised
+            .start_copy(&mut *self.disk, &self.identity, PROMISED[older])
+            .map_err(store_error(PROMISED[older], "write"))?;
+        self.expect_sync(PROMISED[older], "write");
+        Ok(())
     }
 
     /// Records how far the log is synced, with the current term and vote, in both copies of the
-    /// metadata file `promised`.
+    /// metadata file `promised`, and waits for that.
     ///
     /// # Errors
     ///
@@ -116,40 +121,52 @@ impl Store {
     /// [`StoreError::Io`] if a write or sync fails, and [`StoreError::Poisoned`] after an earlier
     /// failure.
     pub fn close(&mut self) -> Result<(), StoreError> {
+        self.wait()?;
         if self.needs_seal() {
             self.seal()?;
         }
-        let is_closed = self.pending.is_none();
-        self.record(|promised| promised.is_closed = is_closed)
+        self.record(|promised| promised.is_closed = true)
     }
 
-    /// Writes a new term or vote to the metadata file `promised`, and clears the mark of a clean
-    /// stop. Call it once a batch is synced, before anything relies on that batch.
-    pub(super) fn record_vote(&mut self) -> Result<(), StoreError> {
-        let is_outdated = self.promised.hard_state != self.hard_state || self.promised.is_closed;
-        if is_outdated { self.record_reach() } else { Ok(()) }
+    /// Whether the record lacks the term or vote of the last batch, or has the mark of a clean
+    /// stop.
+    pub(super) fn is_vote_outdated(&self) -> bool {
+        self.promised.hard_state != self.hard_state || self.promised.is_closed
     }
 
-    /// Applies `change` to the `Promised` record, and writes the result durably to the files
+    /// Makes the save of the last batch wait until both copies of the metadata file `promised` have
+    /// its term and vote.
+    pub(super) fn note_vote(&mut self) {
+        if self.is_vote_outdated() {
+            self.recorded.vote = self.change_record(|_| {});
+        }
+    }
+
+    pub(super) fn has_unrecorded_vote(&self) -> bool {
+        self.recorded.in_both() < self.recorded.vote
+    }
+
+    /// Applies `change` to the `Promised` record, and waits until the result is in the files
     /// `promised` and `promised.copy`.
     pub(super) fn record(&mut self, change: impl FnOnce(&mut Promised)) -> Result<(), StoreError> {
+        self.wait()?;
         self.change_record(change);
-        PROMISED.iter().try_for_each(|_| self.record_step())
+        PROMISED.iter().try_for_each(|_| self.record_step())?;
+        self.wait()
     }
 
-    /// Changes the `Promised` record in memory, and updates it with how far the log is synced.
-    /// Returns its new sequence number.
+    /// Changes the `Promised` record in memory, and updates it with how far the log reaches. The
+    /// last batch may still be in flight, but it is synced before a file can get the record.
+    /// Returns the new sequence number.
     pub(super) fn change_record(&mut self, change: impl FnOnce(&mut Promised)) -> u64 {
         let last = self.written_last_id();
         let reach = self.reach();
         let promised = &mut self.promised;
-        if self.pending.is_none() {
-            promised.hard_state = self.hard_state;
-            promised.last = last;
-            promised.commit_index = promised.commit_index.max(self.applied_index).min(last.index);
-            promised.offset = promised.offset.max(reach);
-            promised.floor.take_if(|floor| floor.rank() <= last.rank());
-        }
+        promised.hard_state = self.hard_state;
+        promised.last = last;
+        promised.commit_index = promised.commit_index.max(self.applied_index).min(last.index);
+        promised.offset = promised.offset.max(reach);
+        promised.floor.take_if(|floor| floor.rank() <= last.rank());
         promised.is_closed = false;
         change(promised);
         promised.sequence += 1;

@@ -10,15 +10,16 @@ use std::io;
 use nix::libc;
 use raft::Index;
 
-use crate::directory::identity::{IDENTITY, IDENTITY_COPY, Identity, is_bad_copy, write_copy};
+use crate::directory::identity::{IDENTITY, IDENTITY_COPY, Identity, write_copy};
 use crate::directory::promised::{PROMISED, Promised};
-use crate::disk::{Disk, is_lost, salvage, salvage_file};
+use crate::disk::{Disk, is_lost};
 use crate::error::StoreError;
-use crate::limits::SCRUB_SLICE_LEN;
+use crate::limits::{IDENTITY_LEN_MAX, SCRUB_SLICE_LEN};
 use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::{is_no_space, store_error};
 use crate::snapshot::{SNAPSHOT_DIR, SnapshotDecoder, snapshot_path};
 use crate::store::Store;
+use crate::store::reading::Purpose;
 use crate::store::scrub::{Scrub, SegmentCheck, SnapshotCheck};
 
 /// An event of damage or repair that the node should report to its operator.
@@ -63,6 +64,9 @@ impl Repairs {
     pub(crate) const COPIED_FILES: [&'static str; 4] =
         [PROMISED[0], PROMISED[1], IDENTITY, IDENTITY_COPY];
 
+    /// The number of bytes of such a file that are read to check it.
+    pub(crate) const COPY_LEN_MAX: u64 = IDENTITY_LEN_MAX as u64 + 1;
+
     pub(crate) fn found(&mut self, damage: String) {
         if self.damage.as_ref() != Some(&damage) {
             self.notices.push(Notice::Damaged(damage.clone()));
@@ -77,19 +81,21 @@ impl Repairs {
         }
     }
 
-    /// Checks one of `COPIED_FILES`, and writes it again if it is bad.
+    /// Checks the `bytes` of one of `COPIED_FILES`. If they are bad, it writes the file again, and
+    /// waits for that.
     pub(crate) fn repair_copy(
         &mut self,
         disk: &mut dyn Disk,
         path: &'static str,
+        bytes: &[u8],
         identity: &Identity,
         promised: &Promised,
         sequence_min: u64,
     ) -> io::Result<()> {
         self.lacking_copies.retain(|lacking| *lacking != path);
         let was_bad = if PROMISED.contains(&path) {
-            promised.repair(disk, identity, path, sequence_min)?
-        } else if is_bad_copy(disk, path, identity)? {
+            promised.repair(disk, identity, path, bytes, sequence_min)?
+        } else if bytes != identity.encode() {
             match write_copy(disk, path, identity) {
                 Err(error) if is_no_space(&error) => self.lacking_copies.push(path),
                 written => written?,
@@ -179,7 +185,7 @@ impl Store {
             if self.repairs.damage.is_some()
                 && self.disk.list(dir).is_err_and(|error| is_lost(&error))
             {
-                self.poison_on_error(|store| {
+                self.step(|store| {
                     store
                         .disk
                         .make_dir(dir)
@@ -213,8 +219,8 @@ impl Store {
             .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
     }
 
-    /// Checks the next slice of the node's files for damage, with one read if it is intact. Returns
-    /// true at the end of a pass; the next call begins another.
+    /// Starts to check the next slice of the node's files for damage. Returns true if there is none
+    /// left in this pass; the next call begins another.
     ///
     /// Damage is no error, but is reported by `take_notices`.
     ///
@@ -223,87 +229,82 @@ impl Store {
     /// [`StoreError::Io`] if a file cannot be accessed or rewritten, and [`StoreError::Poisoned`]
     /// after an earlier failure.
     pub fn scrub_slice(&mut self) -> Result<bool, StoreError> {
-        self.poison_on_error(|store| {
+        self.step(|store| {
             let newest = store.snapshot().map(|newest| newest.meta.last);
-            let mut scrub = match store.repairs.scrub.take() {
-                Some(scrub) => scrub,
-                None => {
-                    let snapshot = newest.map(|last| SnapshotCheck {
-                        last,
-                        decoder: SnapshotDecoder::new(store.identity.cluster_id),
-                    });
-                    let unsynced = if store.pending.is_some() { store.last_batch_len } else { 0 };
-                    Scrub {
-                        copied_files: &Repairs::COPIED_FILES,
-                        snapshot,
-                        segment: SegmentCheck::new(store.oldest),
-                        end_segment: store.current.header.name,
-                        end_offset: store.used - unsynced,
-                    }
-                }
-            };
-            if let Some(path) = scrub.copied_files.split_off_first() {
-                let Store { repairs, disk, identity, promised, recorded, .. } = store;
-                repairs.scrub = Some(scrub);
-                let checked =
-                    repairs.repair_copy(&mut **disk, path, identity, promised, recorded.in_both());
-                return checked.map(|()| false).map_err(store_error(path, "repair"));
-            }
+            let mut scrub = store.repairs.scrub.take().unwrap_or_else(|| Scrub {
+                copied_files: &Repairs::COPIED_FILES,
+                snapshot: newest.map(|last| SnapshotCheck {
+                    last,
+                    decoder: SnapshotDecoder::new(store.identity.cluster_id),
+                }),
+                segment: SegmentCheck::new(store.oldest),
+                end_segment: store.current.header.name,
+                end_offset: store.used,
+            });
             // Files may have been replaced since the last slice.
             scrub.snapshot.take_if(|check| Some(check.last) != newest);
             if scrub.segment.name < store.oldest {
                 scrub.segment = SegmentCheck::new(store.oldest);
             }
-            if let Some(check) = &mut scrub.snapshot {
-                if store
-                    .scrub_snapshot(check)
-                    .map_err(store_error(&snapshot_path(check.last), "read"))?
-                {
-                    scrub.snapshot = None;
-                }
-            } else if let name = scrub.segment.name
-                && name <= scrub.end_segment
-                && let end = (name == scrub.end_segment).then_some(scrub.end_offset)
-                && store
-                    .scrub_segment(&mut scrub.segment, end)
-                    .map_err(store_error(&name.path(), "read"))?
-            {
-                scrub.segment = SegmentCheck::new(name.next());
-            }
-            store.repairs.scrub = Some(scrub).filter(|scrub| {
-                scrub.snapshot.is_some() || scrub.segment.name <= scrub.end_segment
-            });
-            Ok(store.repairs.scrub.is_none())
+            let (path, offset, len) = if let Some(path) = scrub.copied_files.first() {
+                ((*path).to_owned(), 0, Repairs::COPY_LEN_MAX)
+            } else if let Some(check) = &scrub.snapshot {
+                (snapshot_path(check.last), check.decoder.len(), SCRUB_SLICE_LEN)
+            } else if scrub.segment.name <= scrub.end_segment {
+                (scrub.segment.name.path(), scrub.segment.offset, SCRUB_SLICE_LEN)
+            } else {
+                return Ok(true);
+            };
+            store.repairs.scrub = Some(scrub);
+            store.start_read(path, offset, len, Purpose::Scrub).map(|()| false)
         })
     }
 
-    /// Checks the next slice of a snapshot for damage. Returns whether the file is finished.
-    fn scrub_snapshot(&mut self, check: &mut SnapshotCheck) -> io::Result<bool> {
-        let mut slice = Vec::new();
-        salvage(
-            &mut *self.disk,
-            &snapshot_path(check.last),
-            check.decoder.len(),
-            SCRUB_SLICE_LEN,
-            &mut slice,
-        )?;
-        Ok(check.push(&slice).unwrap_or_else(|damage| {
+    /// Checks the `slice` that `scrub_slice` has read from a file of `file_len` bytes.
+    pub(super) fn check_scrubbed(&mut self, slice: &[u8], file_len: u64) -> io::Result<()> {
+        let mut scrub = self.repairs.scrub.take().expect("it has started the read");
+        if let Some(path) = scrub.copied_files.split_off_first() {
+            let Store { repairs, disk, identity, promised, recorded, .. } = self;
+            repairs.repair_copy(
+                &mut **disk,
+                path,
+                slice,
+                identity,
+                promised,
+                recorded.in_both(),
+            )?;
+        } else if let Some(check) = &mut scrub.snapshot {
+            if self.scrub_snapshot(check, slice) {
+                scrub.snapshot = None;
+            }
+        } else {
+            let name = scrub.segment.name;
+            let end = (name == scrub.end_segment).then_some(scrub.end_offset);
+            if self.scrub_segment(&mut scrub.segment, slice, file_len, end) {
+                scrub.segment = SegmentCheck::new(name.next());
+            }
+        }
+        self.repairs.scrub = Some(scrub);
+        Ok(())
+    }
+
+    /// Checks a slice of a snapshot for damage. Returns whether the file is finished.
+    fn scrub_snapshot(&mut self, check: &mut SnapshotCheck, slice: &[u8]) -> bool {
+        check.push(slice).unwrap_or_else(|damage| {
             self.coverage.mark("the scrub finds a damaged snapshot");
             self.found_in_snapshot(damage.to_string());
             true
-        }))
+        })
     }
 
-    /// Checks the next slice of a segment for damage. Returns whether the file is finished.
-    fn scrub_segment(&mut self, check: &mut SegmentCheck, end: Option<u64>) -> io::Result<bool> {
-        let mut slice = Vec::new();
-        let file_len = match self.disk.open(&check.name.path()) {
-            Err(error) if is_lost(&error) => 0,
-            file => file.and_then(|file| {
-                salvage_file(&*file, check.offset, SCRUB_SLICE_LEN, &mut slice)
-                    .and_then(|()| file.size())
-            })?,
-        };
+    /// Checks a slice of a segment for damage. Returns whether the file is finished.
+    fn scrub_segment(
+        &mut self,
+        check: &mut SegmentCheck,
+        slice: &[u8],
+        file_len: u64,
+        end: Option<u64>,
+    ) -> bool {
         // A lost write leaves an end mark before the last entry.
         let until_here =
             self.places.range(..self.places.partition_point(|place| place.segment() <= check.name));
@@ -312,11 +313,11 @@ impl Store {
             .filter(|place| place.segment() == check.name)
             .map_or(0, |place| place.offset());
         let end = end.map_or(last_entry..=u64::MAX, |end| end..=end);
-        Ok(check.push(&slice, self.identity.cluster_id, file_len, end).unwrap_or_else(|damage| {
+        check.push(slice, self.identity.cluster_id, file_len, end).unwrap_or_else(|damage| {
             self.coverage.mark("the scrub finds a damaged segment");
             self.repairs.found_in_log(check.name, damage.to_string());
             true
-        }))
+        })
     }
 
     pub(super) fn found_in_snapshot(&mut self, damage: String) {

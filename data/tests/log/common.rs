@@ -2,7 +2,7 @@ use data::fake::{FakeDisk, Rot};
 use data::{
     Identity, Notice, OpenError, Options, Roster, SaveStatus, Store, StoreError, cluster_id, init,
 };
-use raft::{DiskId, EntryHeader, EntryKind, HardState, Index, NodeId, Save, SaveId, Term};
+use raft::{DiskId, EntryHeader, EntryId, EntryKind, HardState, Index, NodeId, Save, SaveId, Term};
 
 /// The path of the first segment in a new directory.
 pub(crate) const FIRST_SEGMENT: &str = "log/0000000000000001.seg";
@@ -20,6 +20,33 @@ pub(crate) fn identity() -> Identity {
         disk_id: DiskId(0xd15c),
         members: Vec::new(),
         origin: None,
+    }
+}
+
+pub(crate) trait ReadSnapshot {
+    /// Appends a part of a snapshot's file to `out`, and returns the length of the file.
+    fn read_snapshot(
+        &mut self,
+        last: EntryId,
+        offset: u64,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<u64>, StoreError>;
+}
+
+impl ReadSnapshot for Store {
+    fn read_snapshot(
+        &mut self,
+        last: EntryId,
+        offset: u64,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<u64>, StoreError> {
+        self.start_snapshot_read(last, offset, len_max as u64)?;
+        self.wait()?;
+        let part = self.take_snapshot_part().expect("the read has completed");
+        out.extend(part.bytes);
+        Ok(part.file_len)
     }
 }
 
@@ -154,7 +181,9 @@ pub(crate) fn save(
     if start_save(store, hard_state, commit_index, first, entries)? == SaveStatus::Synced {
         return Ok(SaveStatus::Synced);
     }
-    while store.segment_step()? {}
+    while store.segment_step()? {
+        store.wait()?;
+    }
     Ok(store.poll_saved()?.map_or(SaveStatus::Pending, |_| SaveStatus::Synced))
 }
 

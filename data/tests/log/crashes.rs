@@ -62,7 +62,7 @@ impl RandomRuns {
         }
         for _ in 0..self.rng.u8(..25) {
             let acted = self.act(&mut store);
-            if self.disk.sync_is_held() {
+            if self.disk.is_held() {
                 break;
             }
             if let Err(error) = acted {
@@ -93,7 +93,7 @@ impl RandomRuns {
                 let RandomSave { hard_state, commit_index, first, entries } = self.draw_save();
                 self.under_way =
                     Some(self.acknowledged.after(hard_state, commit_index, first, &entries));
-                self.disk.hold_syncs(self.rng.u8(..8) == 0);
+                self.disk.hold_requests(self.rng.u8(..8) == 0);
                 if save(store, hard_state, commit_index, first, &entries)? == SaveStatus::Pending {
                     assert!(store.poll_saved()?.is_none(), "a sync finished by itself");
                     assert!(
@@ -103,7 +103,8 @@ impl RandomRuns {
                     if self.rng.bool() {
                         return Ok(()); // the run ends with the sync under way
                     }
-                    self.disk.finish_sync();
+                    self.disk.hold_requests(false);
+                    self.disk.finish_request();
                     assert!(store.poll_saved()?.is_some());
                 }
                 self.counts.saves += 1;
@@ -159,7 +160,7 @@ impl RandomRuns {
             1 => self.disk.crash_losing_all(),
             _ => self.disk.crash(self.rng.u64(..)),
         }
-        self.disk.hold_syncs(false);
+        self.disk.hold_requests(false);
     }
 
     /// Opens the log, maybe after attempts that were cut short, and compares it with the model.

@@ -146,7 +146,7 @@ fn compacted_log(source: SnapshotSource) -> Log {
         leader.save(vote(2, 0), 2, &(2..=last.index.0).map(|_| entry(2, b"")).collect::<Vec<_>>());
         take(&mut leader.store, last, b"state");
         transfer(&mut leader.store, &mut log.store, 1000);
-        log.store.install(last, vote(2, 3)).expect("the disk is healthy");
+        log.store.install(raft::SaveId(0), last, vote(2, 3)).expect("the disk is healthy");
     } else {
         take(&mut log.store, last, b"state");
         log.store.compact(last.index).expect("the disk is healthy");

@@ -121,5 +121,5 @@ fn has_state_is_true_once_the_members_are_saved() {
 
 #[test]
 fn initialising_and_opening_a_directory_take_a_fixed_small_number_of_syncs() {
-    assert_eq!((new_disk().syncs(), Log::new().disk.syncs()), (9, 9 + 7));
+    assert_eq!((new_disk().syncs(), Log::new().disk.syncs()), (11, 11 + 7));
 }

@@ -9,8 +9,8 @@ use data::{SnapshotDecoder, SnapshotMeta, Store, init, snapshot_path};
 use raft::{EntryId, Index, Term};
 
 use crate::common::{
-    Content, FIRST_SEGMENT, Log, SMALL, batches, entry, first_entry, identity, new_disk, open,
-    open_with, vote,
+    Content, FIRST_SEGMENT, Log, ReadSnapshot, SMALL, batches, entry, first_entry, identity,
+    new_disk, open, open_with, vote,
 };
 use crate::snapshots::{content, id, loaded, take, transfer};
 
@@ -204,8 +204,8 @@ fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
         let last = id(8, 1);
         let path = snapshot_path(id(8, 1));
         let file_len = |log: &Log| log.disk.content(&path).map(|bytes| bytes.len() as u64);
-        from.store.begin_snapshot(SnapshotMeta { last, time_ms: 5 }).expect("the disk is healthy");
-        from.store.write_snapshot(&data).expect("the disk is healthy");
+        from.store.begin_snapshot(SnapshotMeta { last, time_ms: 5 });
+        from.store.write_snapshot(&data);
         assert_eq!((file_len(&from), from.store.snapshot()), (None, None), "not yet");
         let built =
             from.store.finish_snapshot().expect("the disk is healthy").expect("enough space");
@@ -217,7 +217,7 @@ fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
         decoder.push(&bytes).expect("undamaged data");
         assert!(decoder.is_complete() && decoder.take_content() == data);
         to.store.begin_incoming(last).expect("the disk is healthy");
-        to.store.write_incoming(&bytes).expect("the disk is healthy");
+        to.store.write_incoming(&bytes);
         assert_eq!(
             (file_len(&to), to.store.snapshot()),
             (None, None),
@@ -226,13 +226,13 @@ fn t69_a_snapshot_file_is_built_sent_received_and_removed() {
         let received =
             to.store.finish_incoming().expect("the disk is healthy").expect("enough space");
         assert_eq!((received, file_len(&to)), (built, Some(built.len)));
-        to.store.install(last, vote(1, 0)).expect("the disk is healthy");
+        to.store.install(raft::SaveId(1), last, vote(1, 0)).expect("the disk is healthy");
         assert_eq!(loaded(&mut to.store), data);
         assert_eq!(to.disk.content(&path), from.disk.content(&path));
 
         take(&mut from.store, id(10, 1), b"newer");
         transfer(&mut from.store, &mut to.store, 1000);
-        to.store.install(id(10, 1), vote(1, 0)).expect("the disk is healthy");
+        to.store.install(raft::SaveId(1), id(10, 1), vote(1, 0)).expect("the disk is healthy");
         for log in [&mut from, &mut to] {
             for _ in 0..2 {
                 log.store.trim_slice().expect("the file of the parity is created and written");

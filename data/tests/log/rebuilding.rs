@@ -96,7 +96,7 @@ fn a_damaged_last_batch_is_rebuilt_although_the_next_one_is_torn() {
     for (len, seed) in LENS.into_iter().flat_map(|len| (0..40).map(move |seed| (len, seed))) {
         let mut log = log_ending_with(len);
         let batch = log.last_batch();
-        log.disk.hold_syncs(true);
+        log.disk.hold_requests(true);
         let next = [entry(1, &content(9000))];
         assert_eq!(save(&mut log.store, vote(1, 1), 1, 4, &next).unwrap(), SaveStatus::Pending);
         log.disk.crash_garbling(seed);
@@ -297,7 +297,7 @@ fn log_with_snapshot(is_received: bool) -> (Log, String) {
         leader.save(vote(1, 1), 2, &vec![entry(1, b""); 49]);
         take(&mut leader.store, last, &content(140_000));
         transfer(&mut leader.store, &mut log.store, 1000);
-        log.store.install(last, vote(1, 1)).unwrap();
+        log.store.install(raft::SaveId(1), last, vote(1, 1)).unwrap();
     } else {
         take(&mut log.store, last, &content(140_000));
         log.store.compact(last.index).unwrap();

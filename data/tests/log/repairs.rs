@@ -26,8 +26,8 @@ fn log_up_to(last: u64) -> Log {
 }
 
 fn take_snapshot(store: &mut Store, last: EntryId) {
-    store.begin_snapshot(SnapshotMeta { last, time_ms: 0 }).unwrap();
-    store.write_snapshot(b"state").unwrap();
+    store.begin_snapshot(SnapshotMeta { last, time_ms: 0 });
+    store.write_snapshot(b"state");
     store.finish_snapshot().unwrap().unwrap();
 }
 
@@ -150,9 +150,9 @@ fn a_power_cut_that_garbles_the_block_being_written_loses_no_saved_entry() {
 fn a_node_that_loses_all_segments_cannot_vote_twice_in_its_term() {
     for is_pending in [false, true] {
         let mut log = log_up_to(3);
-        log.disk.hold_syncs(is_pending);
+        log.disk.hold_requests(is_pending);
         save(&mut log.store, vote(5, 2), 1, 4, &[]).unwrap();
-        log.disk.finish_sync();
+        log.disk.finish_request();
         log.store.poll_saved().unwrap();
         for path in log.disk.files().iter().filter(|path| path.starts_with("log/")) {
             log.disk.delete(path);
@@ -316,7 +316,7 @@ fn recovery_ignores_a_batch_that_a_failed_sync_left_only_in_the_page_cache() {
 fn unsynced_entries_that_recovery_returns_survive_a_later_power_cut() {
     for last in 2..20 {
         let mut log = log_up_to(last);
-        log.disk.hold_syncs(true);
+        log.disk.hold_requests(true);
         save(&mut log.store, vote(1, 1), 1, last + 1, &[entry(1, b"unsynced")]).unwrap();
         let (_, found) = restart(&log.disk);
         log.disk.crash_losing_all();

@@ -5,8 +5,7 @@ use std::io::ErrorKind;
 
 use data::fake::{FakeDisk, FakeError};
 use data::{
-    Disk, InitError, Options, RealDisk, SaveStatus, Store, StoreError, SyncStatus, init,
-    read_identity,
+    Disk, InitError, Options, RealDisk, Request, SaveStatus, Store, StoreError, init, read_identity,
 };
 use raft::{EntryHeader, Index, Save, SaveId};
 
@@ -325,7 +324,8 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
     assert!(
         matches!(
             &first,
-            Err(StoreError::Io { file, what: "sync", .. }) if *file == log.last_batch().path
+            Err(StoreError::Io { file, what: "write or sync", .. })
+                if *file == log.last_batch().path
         ),
         "{first:?}"
     );
@@ -346,7 +346,7 @@ fn a_failed_sync_is_reported_once_and_nothing_is_retried() {
 fn a_pending_save_is_reported_once_its_sync_has_finished() {
     let mut log = Log::new();
     log.fill_segments(3);
-    log.disk.hold_syncs(true);
+    log.disk.hold_requests(true);
     let save = |id| Save {
         id: SaveId(id),
         hard_state: vote(1, 1),
@@ -355,12 +355,12 @@ fn a_pending_save_is_reported_once_its_sync_has_finished() {
     };
     assert_eq!(log.store.save(&save(7)).expect("it is healthy"), SaveStatus::Pending);
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
-    log.disk.finish_sync();
+    log.disk.finish_request();
     assert_eq!(log.store.poll_saved().expect("it is healthy"), Some(SaveId(7)));
     assert_eq!(log.store.poll_saved().expect("it is healthy"), None);
     assert_eq!(log.store.save(&save(8)).expect("it is healthy"), SaveStatus::Pending);
     log.disk.fail_sync_after(0);
-    log.disk.finish_sync();
+    log.disk.finish_request();
     assert!(matches!(log.store.poll_saved(), Err(StoreError::Io { what: "write or sync", .. })));
     assert!(matches!(log.store.poll_saved(), Err(StoreError::Poisoned)));
 }
@@ -376,11 +376,12 @@ fn a_pending_sync_on_the_fake_disk_reports_the_injected_error() {
     for (fault, ended_by) in faults {
         let mut disk = FakeDisk::new();
         let file = disk.create("file").expect("it is healthy");
-        disk.hold_syncs(true);
-        assert_eq!(file.start_sync().expect("it is healthy"), SyncStatus::Pending);
+        disk.hold_requests(true);
+        file.start(Request::Sync);
+        assert!(disk.poll().is_none());
         fault(&disk);
-        disk.finish_sync();
-        let error = disk.sync_finished().expect_err("it was told to fail");
+        disk.finish_request();
+        let error = disk.wait().result.expect_err("it was told to fail");
         assert_eq!(FakeError::of(&error), ended_by, "{error}");
         assert_eq!(error.kind() == ErrorKind::StorageFull, ended_by.is_none(), "{error}");
     }
@@ -411,10 +412,10 @@ fn a_fake_disk_starts_empty_and_can_lose_all_unsynced_writes() {
     forgetful.crash_losing_all();
     assert!(forgetful.files().is_empty());
     let (mut store, _) = open(&disk).expect("a new log opens");
-    disk.hold_syncs(true);
+    disk.hold_requests(true);
     save(&mut store, vote(1, 1), 1, 2, &[entry(1, b"x")]).expect("it is written");
     disk.crash_losing_all();
-    disk.hold_syncs(false);
+    disk.hold_requests(false);
     assert_eq!(open(&disk).expect("an undamaged log").1, Content::new());
 }
 

@@ -59,7 +59,7 @@ fn first_half(disk: &FakeDisk, known: &mut Known) -> Result<(), StoreError> {
     // Two that are not finished.
     node.begin_taking(last)?;
     node.continue_taking(70_000)?;
-    node.store.abort_snapshot()?;
+    node.store.abort_snapshot(data::Unfinished::Own)?;
     node.begin_taking(last)?;
     node.begin_receiving(id(last + 9, 9))?;
     node.continue_receiving(100)?;
@@ -275,7 +275,10 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
                 }
                 Ok(()) => break,
                 Err(error) => {
-                    assert!(matches!(node.store.abort_snapshot(), Err(StoreError::Poisoned)));
+                    assert!(matches!(
+                        node.store.abort_snapshot(data::Unfinished::Own),
+                        Err(StoreError::Poisoned)
+                    ));
                     stopped.push(error.to_string());
                 }
             }
@@ -300,7 +303,7 @@ fn a_full_disk_at_any_step_of_a_snapshot_stops_the_node_only_during_a_rename() {
             if taken { 1 } else { 7 },
             "the name, then write and sync of the base batch and of `promised`: {stopped:?}"
         );
-        assert!(6 <= aborted, "{aborted} aborted");
+        assert!(5 <= aborted, "{aborted} aborted");
     }
 }
 
@@ -337,7 +340,10 @@ fn random_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Co
                 assert!(!matches!(error, StoreError::Poisoned), "poisoned without a failure");
                 let steps = disk.steps();
                 assert!(
-                    matches!(node.store.abort_snapshot(), Err(StoreError::Poisoned)),
+                    matches!(
+                        node.store.abort_snapshot(data::Unfinished::Own),
+                        Err(StoreError::Poisoned)
+                    ),
                     "it goes on after {error}"
                 );
                 assert!(
@@ -365,11 +371,14 @@ fn random_act(
     let covered = node.model().covered();
     match rng.u8(..20) {
         0 | 19 if pending => {
-            let held = disk.sync_is_held();
-            disk.finish_sync();
-            disk.hold_syncs(false);
+            let held = disk.is_held();
+            disk.finish_request();
+            disk.hold_requests(false);
             let saved = node.store.poll_saved()?;
-            assert!(saved.is_some() || !held, "a sync that has finished");
+            assert!(
+                saved.is_some() || !held || node.store.needs_segment(),
+                "a sync that has finished"
+            );
             if saved.is_some() {
                 let change = node.known.under_way.pop().expect("a save was under way");
                 node.known.acknowledged.apply(&change);
@@ -377,6 +386,7 @@ fn random_act(
         }
         1 if !pending => node.store.seal()?,
         2 | 3 => {
+            node.store.wait()?;
             let syncs = disk.syncs();
             match rng.u8(..6) {
                 0 => node.store.record_step()?,
@@ -419,16 +429,16 @@ fn random_act(
                 || last_incoming.term < committed.term
             {
                 node.incoming = None;
-                return node.store.abort_incoming();
+                return node.store.abort_snapshot(data::Unfinished::Incoming);
             }
             node.continue_receiving(rng.usize(1..100_000))?;
             counts.received += u64::from(node.model().snapshot != before);
             counts.installed += u64::from(node.model().base != base);
         }
         15 => match rng.u8(..4) {
-            0 => node.store.abort_snapshot()?,
+            0 => node.store.abort_snapshot(data::Unfinished::Own)?,
             1 => {
-                node.store.abort_incoming()?;
+                node.store.abort_snapshot(data::Unfinished::Incoming)?;
                 node.incoming = None;
             }
             _ => disk.set_space(rng.bool().then(|| disk.used() + rng.u64(..80_000))),
@@ -459,7 +469,7 @@ fn random_act(
             let first = if entries.is_empty() { last + 1 } else { first };
             counts.replaced += u64::from(first <= last);
             let end = first + entries.len() as u64 - 1;
-            disk.hold_syncs(rng.u8(..6) == 0);
+            disk.hold_requests(rng.u8(..6) == 0);
             let synced = node.save(hard_state, rng.u64(commit..=end), first, &entries)?;
             counts.pending += u64::from(!synced);
         }
@@ -481,7 +491,7 @@ fn end_run(disk: &FakeDisk, known: &mut Known, rng: &mut Rng, counts: &mut Count
             2 => disk.crash_keeping_names(),
             _ => disk.crash(rng.u64(..)),
         }
-        disk.hold_syncs(false);
+        disk.hold_requests(false);
         if rng.u8(..3) > 0 {
             return;
         }
@@ -571,8 +581,8 @@ fn with_large_files<'a>(disk: &FakeDisk, known: &'a mut Known) -> Node<'a> {
             node.append(900)?;
         }
         node.commit()?;
-        node.store.begin_snapshot(SnapshotMeta { last: node.model().id_at(4), time_ms: 40 })?;
-        node.store.write_snapshot(&vec![7; 10 << 20])?;
+        node.store.begin_snapshot(SnapshotMeta { last: node.model().id_at(4), time_ms: 40 });
+        node.store.write_snapshot(&vec![7; 10 << 20]);
         assert!(node.store.finish_snapshot()?.is_some());
         node.take(7, 1 << 20)?;
         node.compact(7)

@@ -8,7 +8,8 @@ use data::{OpenError, SaveStatus, SnapshotMeta, Store, StoreError};
 use raft::{EntryId, HardState, Index, Term};
 
 use crate::common::{
-    SMALL, assert_undamaged, entry, first_entry, identity, new_disk, save, term_of, vote,
+    ReadSnapshot, SMALL, assert_undamaged, entry, first_entry, identity, new_disk, save, term_of,
+    vote,
 };
 use crate::snapshots::{content, id, take};
 
@@ -356,7 +357,7 @@ impl<'a> Node<'a> {
 
     pub(crate) fn begin_taking(&mut self, index: u64) -> Result<(), StoreError> {
         let last = self.model().id_at(index);
-        self.store.begin_snapshot(SnapshotMeta { last, time_ms: index * 10 })?;
+        self.store.begin_snapshot(SnapshotMeta { last, time_ms: index * 10 });
         self.untaken = Some((last, state_at(last)));
         self.aborted += u64::from(!self.store.snapshot_in_progress());
         Ok(())
@@ -370,12 +371,14 @@ impl<'a> Node<'a> {
         }
         let Some((last, mut rest)) = self.untaken.take() else { return Ok(true) };
         if rest.is_empty() {
-            self.aborted +=
-                u64::from(self.change(Change::Named(last), Store::finish_snapshot)?.is_none());
+            self.aborted += u64::from(
+                self.change(Change::Named(last), |store| finished(store, Store::finish_snapshot))?
+                    .is_none(),
+            );
             return Ok(true);
         }
         let later = rest.split_off(rest.len().min(slice_len));
-        self.store.write_snapshot(&rest)?;
+        self.store.write_snapshot(&rest);
         self.aborted += u64::from(!self.store.snapshot_in_progress());
         self.untaken = Some((last, later));
         Ok(false)
@@ -416,13 +419,14 @@ impl<'a> Node<'a> {
         let (_, file) = self.incoming.as_ref().expect("it is being received");
         let rest = &file[usize::try_from(offset).expect("short")..];
         if !rest.is_empty() {
-            self.store.write_incoming(&rest[..rest.len().min(piece_len)])?;
+            self.store.write_incoming(&rest[..rest.len().min(piece_len)]);
             self.aborted += u64::from(self.store.incoming_len().is_none());
             return Ok(false);
         }
         self.incoming = None;
         let newer = self.model().snapshot.is_none_or(|newest| newest < last);
-        let named = self.change(Change::Named(last), Store::finish_incoming)?;
+        let named =
+            self.change(Change::Named(last), |store| finished(store, Store::finish_incoming))?;
         self.aborted += u64::from(named.is_none() && newer);
         assert!(newer || named.is_none(), "an older snapshot took a newer one's place");
         if named.is_some() && !self.model().holds(last) {
@@ -444,7 +448,9 @@ impl<'a> Node<'a> {
     ) -> Result<(), StoreError> {
         assert!(!self.store.holds(last));
         self.change(Change::Installed(last, hard_state), |store| {
-            store.install(last, hard_state).map(Some)
+            store.install(raft::SaveId(1), last, hard_state)?;
+            store.wait()?;
+            store.poll_saved().map(Some)
         })?;
         self.known.compacted_to = 0;
         Ok(())
@@ -463,4 +469,13 @@ impl<'a> Node<'a> {
         let next = self.model().last_index() + 1;
         self.save(vote(term + 1, voted_for), commit_index, next, &[]).map(|_| ())
     }
+}
+
+/// Runs a step of the store, and waits for its request.
+fn finished<T>(
+    store: &mut Store,
+    step: fn(&mut Store) -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    let result = step(store)?;
+    store.wait().map(|()| result)
 }

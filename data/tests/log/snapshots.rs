@@ -6,12 +6,14 @@ use std::sync::LazyLock;
 use data::fake::FakeDisk;
 use data::limits::SNAPSHOT_SYNC_LEN;
 use data::{
-    RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, snapshot_path,
+    RealDisk, Record, SaveStatus, SnapshotDecoder, SnapshotInfo, SnapshotMeta, Store, Unfinished,
+    snapshot_path,
 };
 use raft::{EntryId, HardState, Index, Term};
 
 use crate::common::{
-    BatchSpan, Log, SMALL, entry, identity, open, refused, save, segments_in_use, vote,
+    BatchSpan, Log, ReadSnapshot, SMALL, entry, identity, open, refused, save, segments_in_use,
+    vote,
 };
 
 pub(crate) fn id(index: u64, term: u64) -> EntryId {
@@ -28,11 +30,9 @@ pub(crate) fn content(len: usize) -> Vec<u8> {
 
 /// Takes a snapshot of `content` that ends with `last`.
 pub(crate) fn take(store: &mut Store, last: EntryId, content: &[u8]) -> SnapshotInfo {
-    store
-        .begin_snapshot(SnapshotMeta { last, time_ms: last.index.0 * 10 })
-        .expect("the disk is healthy");
+    store.begin_snapshot(SnapshotMeta { last, time_ms: last.index.0 * 10 });
     for slice in content.chunks(100_000) {
-        store.write_snapshot(slice).expect("the disk is healthy");
+        store.write_snapshot(slice);
     }
     store.finish_snapshot().expect("the disk is healthy").expect("enough space")
 }
@@ -62,7 +62,7 @@ pub(crate) fn transfer(from: &mut Store, to: &mut Store, piece_len: usize) -> Sn
             break;
         }
         decoder.push(&piece).expect("undamaged data");
-        to.write_incoming(&piece).expect("the disk is healthy");
+        to.write_incoming(&piece);
     }
     assert_eq!(decoder.end().map(|meta| meta.last), Ok(last));
     to.finish_incoming().expect("the disk is healthy").expect("enough space")
@@ -110,7 +110,7 @@ fn a_received_snapshot_replaces_a_log_that_ends_before_it() {
     assert_eq!(segments_in_use(&disk).len(), 5);
     assert_eq!(transfer(&mut leader.store, &mut store, 4096), info);
     assert!(!store.holds(id(30, 1)));
-    store.install(id(30, 1), vote(3, 2)).expect("the disk is healthy");
+    store.install(raft::SaveId(1), id(30, 1), vote(3, 2)).expect("the disk is healthy");
     assert_eq!(
         (store.first_index(), store.last_index(), store.log_bytes()),
         (Index(31), Index(30), 16)
@@ -182,14 +182,13 @@ fn no_segment_is_deleted_while_only_an_unsynced_batch_would_remain() {
     take(&mut log.store, id(last, 1), b"state");
     log.store.compact(Index(last)).expect("the disk is healthy");
     // The first batch of a new segment is on its way, and it holds all there is above the base.
-    log.disk.hold_syncs(true);
+    log.disk.hold_requests(true);
     save(&mut log.store, vote(1, 1), last, last + 1, &[entry(1, &vec![1; 60_000])])
         .expect("it is written");
     assert_eq!(segments_in_use(&log.disk).len(), 4);
     assert!(!log.store.needs_trim());
-    log.store.trim_slice().expect("there is nothing to do");
-    assert_eq!(segments_in_use(&log.disk).len(), 4);
-    log.disk.finish_sync();
+    log.disk.hold_requests(false);
+    log.disk.finish_request();
     log.store.poll_saved().expect("the disk is healthy");
     while log.store.needs_trim() {
         log.store.trim_slice().expect("the disk is healthy");
@@ -273,7 +272,7 @@ fn a_received_snapshot_is_refused_if_it_is_not_the_announced_one_or_not_newer() 
     let mut follower = Log::new();
     let receive = |store: &mut Store, last, bytes: &[u8]| {
         store.begin_incoming(last).expect("the disk is healthy");
-        store.write_incoming(bytes).expect("the disk is healthy");
+        store.write_incoming(bytes);
         store.finish_incoming().expect("it is no failure")
     };
     for (last, bytes) in [
@@ -305,18 +304,19 @@ fn a_received_snapshot_is_refused_if_it_is_not_the_announced_one_or_not_newer() 
 fn a_partly_received_snapshot_can_be_restarted_or_aborted() {
     let mut follower = Log::new();
     follower.store.begin_incoming(id(7, 1)).expect("the disk is healthy");
-    follower.store.write_incoming(b"bytes").expect("the disk is healthy");
+    follower.store.write_incoming(b"bytes");
     assert_eq!(follower.store.incoming_len(), Some((id(7, 1), 5)));
     follower.store.begin_incoming(id(9, 2)).expect("the disk is healthy");
     assert_eq!(follower.store.incoming_len(), Some((id(9, 2), 0)));
-    follower.store.write_incoming(b"others").expect("the disk is healthy");
-    assert_eq!(follower.disk.content("snapshot/incoming.tmp"), Some(b"others".to_vec()));
-    follower.store.abort_incoming().expect("the disk is healthy");
+    follower.store.write_incoming(&content(4096));
+    follower.store.snapshot_step(Unfinished::Incoming).expect("the disk is healthy");
+    assert_eq!(follower.disk.content("snapshot/incoming.tmp"), Some(content(4096)));
+    follower.store.abort_snapshot(Unfinished::Incoming).expect("the disk is healthy");
     assert_eq!(
         (follower.store.incoming_len(), follower.disk.content("snapshot/incoming.tmp")),
         (None, None)
     );
-    follower.store.write_incoming(b"late").expect("it goes nowhere");
+    follower.store.write_incoming(b"late");
     assert_eq!(follower.store.finish_incoming().expect("there is nothing to finish"), None);
 }
 
@@ -383,9 +383,9 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
     log.append(b"value");
     take(&mut log.store, id(1, 0), b"old");
     take(&mut log.store, id(2, 1), &content(70_000));
-    log.store
-        .begin_snapshot(SnapshotMeta { last: id(2, 1), time_ms: 20 })
-        .expect("the disk is healthy");
+    log.store.begin_snapshot(SnapshotMeta { last: id(2, 1), time_ms: 20 });
+    log.store.write_snapshot(&content(70_000));
+    log.store.snapshot_step(Unfinished::Own).expect("the disk is healthy");
     let show = |disk: &FakeDisk| {
         let mut lines = Vec::new();
         let mut content = Vec::new();
@@ -404,7 +404,7 @@ fn inspect_shows_snapshots_and_what_will_be_removed() {
     let expected = [
         "snapshot/0000000000000001-0000000000000000.snap 75 Leftover".to_owned(),
         format!("snapshot/0000000000000002-0000000000000001.snap 70080 Newest({newest:?})"),
-        "snapshot/0000000000000002-0000000000000001.snap.tmp 0 Leftover".to_owned(),
+        "snapshot/0000000000000002-0000000000000001.snap.tmp 65536 Leftover".to_owned(),
     ];
     assert_eq!(show(&log.disk), (expected.to_vec(), content(70_000)));
     log.disk.flip(&snapshot_path(id(2, 1)), 66_000, 1);
@@ -463,7 +463,7 @@ fn a_received_snapshot_is_aborted_if_the_disk_has_no_space_to_install_it() {
         let mut bytes = Vec::new();
         leader.store.read_snapshot(id(30, 1), 0, 1000, &mut bytes).expect("the disk is healthy");
         follower.store.begin_incoming(id(30, 1)).expect("the disk is healthy");
-        follower.store.write_incoming(&bytes).expect("enough space");
+        follower.store.write_incoming(&bytes);
         assert_eq!(follower.store.incoming_len(), Some((id(30, 1), info.len)));
         follower.store.finish_incoming().expect("it is no failure")
     };
@@ -479,8 +479,9 @@ fn a_received_snapshot_is_aborted_if_the_disk_has_no_space_to_install_it() {
         "nothing has changed"
     );
     follower.disk.set_space(None);
+    follower.store.prepare_slice().expect("the disk is healthy");
     assert_eq!(receive(&mut follower, &mut leader), Some(info));
-    follower.store.install(id(30, 1), vote(1, 1)).expect("enough space");
+    follower.store.install(raft::SaveId(1), id(30, 1), vote(1, 1)).expect("enough space");
     follower.disk.crash_losing_all();
     let (_, recovered) =
         Store::open(follower.disk.clone(), &identity(), SMALL).expect("undamaged data");
@@ -516,10 +517,13 @@ fn snapshots_work_on_a_real_disk() {
     assert_eq!(files("snapshot"), ["000000000000005a-0000000000000001.snap"]);
     assert_ne!(files("log")[0], "0000000000000001.seg");
     // Two that are left unfinished.
-    store.begin_snapshot(SnapshotMeta { last: id(95, 1), time_ms: 0 }).expect("it is healthy");
-    store.write_snapshot(&content(100_000)).expect("it is healthy");
+    store.begin_snapshot(SnapshotMeta { last: id(95, 1), time_ms: 0 });
+    store.write_snapshot(&content(100_000));
     store.begin_incoming(id(200, 1)).expect("it is healthy");
-    store.write_incoming(b"part").expect("it is healthy");
+    store.write_incoming(&content(5_000));
+    for which in [Unfinished::Own, Unfinished::Incoming] {
+        store.snapshot_step(which).expect("it is healthy");
+    }
     assert_eq!(files("snapshot").len(), 3);
     drop(store);
 
@@ -532,7 +536,7 @@ fn snapshots_work_on_a_real_disk() {
     leader.save(vote(1, 0), 2, &(2..=300).map(|_| entry(1, b"")).collect::<Vec<_>>());
     take(&mut leader.store, id(300, 1), &content(150_000));
     transfer(&mut leader.store, &mut store, 10_000);
-    store.install(id(300, 1), vote(4, 2)).expect("it is healthy");
+    store.install(raft::SaveId(1), id(300, 1), vote(4, 2)).expect("it is healthy");
     append(&mut store, vote(4, 2), 1);
     drop(store);
 
@@ -622,23 +626,23 @@ fn a_start_reads_its_snapshot_once_and_rereads_only_the_log_that_exceeds_the_rep
 }
 
 #[test]
-fn a_long_snapshot_is_synced_in_parts_only_on_request() {
-    for is_asked in [true, false] {
-        let mut log = Log::new();
-        let last = id(2, 1);
-        let slice = content(1 << 20);
-        log.append(b"value");
-        log.store.begin_snapshot(SnapshotMeta { last, time_ms: 0 }).expect("the disk is healthy");
-        log.store.begin_incoming(last).expect("the disk is healthy");
-        for _ in 0..=SNAPSHOT_SYNC_LEN >> 20 {
-            log.store.write_snapshot(&slice).expect("the disk is healthy");
-            log.store.write_incoming(&slice).expect("the disk is healthy");
-            while is_asked && log.store.sync_snapshot_part().expect("the disk is healthy") {}
+fn a_long_snapshot_is_synced_in_parts() {
+    let mut log = Log::new();
+    let last = id(2, 1);
+    let slice = content(1 << 20);
+    log.append(b"value");
+    log.store.begin_snapshot(SnapshotMeta { last, time_ms: 0 });
+    log.store.begin_incoming(last).expect("the disk is healthy");
+    for _ in 0..=SNAPSHOT_SYNC_LEN >> 20 {
+        log.store.write_snapshot(&slice);
+        log.store.write_incoming(&slice);
+        for which in [Unfinished::Own, Unfinished::Incoming] {
+            while log.store.snapshot_step(which).expect("the disk is healthy") {}
         }
-        log.disk.crash_keeping_names();
-        for path in [snapshot_path(last) + ".tmp", "snapshot/incoming.tmp".to_owned()] {
-            let synced_len = log.disk.content(&path).expect("its name was kept").len() as u64;
-            assert_eq!(synced_len > SNAPSHOT_SYNC_LEN / 2, is_asked, "{path}: {synced_len} bytes");
-        }
+    }
+    log.disk.crash_keeping_names();
+    for path in [snapshot_path(last) + ".tmp", "snapshot/incoming.tmp".to_owned()] {
+        let synced_len = log.disk.content(&path).expect("its name was kept").len() as u64;
+        assert!(synced_len > SNAPSHOT_SYNC_LEN / 2, "{path}: {synced_len} bytes");
     }
 }

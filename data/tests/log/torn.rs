@@ -11,7 +11,7 @@ use crate::snapshots::{id, take, transfer};
 /// Saves with the sync held back, so that the batch is written and not durable. Returns the content
 /// that the log has if the batch survives.
 fn begin_save(log: &mut Log, hard_state: HardState, first: u64, entries: &[Vec<u8>]) -> Content {
-    log.disk.hold_syncs(true);
+    log.disk.hold_requests(true);
     let commit_index = log.content.commit_index;
     assert_eq!(
         save(&mut log.store, hard_state, commit_index, first, entries).expect("it is written"),
@@ -163,7 +163,7 @@ fn recovery_finishes_a_snapshot_installation_whose_log_write_was_torn_at_any_byt
     transfer(&mut leader.store, &mut log.store, 1000);
     // Write and sync: the sync does not happen.
     log.disk.stop_after(1);
-    log.store.install(id(30, 3), vote(5, 2)).expect_err("it was cut short");
+    log.store.install(raft::SaveId(1), id(30, 3), vote(5, 2)).expect_err("it was cut short");
     for torn_at in 0..=64 {
         let disk = log.disk.fork();
         disk.crash_tearing_at(torn_at);

@@ -199,7 +199,13 @@ pub(crate) fn start(
     let admin_token = *first_admin.as_ref().unwrap_or(&Some(HASH_OF_NO_TOKEN));
     let config = node_config(identity, tuning, &client, &peer, http.as_ref(), &disk, admin_token)?;
     let memory = config.memory_bytes;
+    let completions = disk.use_aio().inspect_err(|error| {
+        tracing::warn!(
+            "cannot use Linux AIO, so this node waits for every write and sync: {error}"
+        );
+    });
     let mut node = load_node(dir, disk, config, log)?;
+    node.process.is_aio_refused = completions.is_err();
     node.process.settings.clone_from(&tuning.reported);
     node.process.warnings = faults.join("; ");
     node.process.service = Service::of(dir).map(|Service(name)| name);
@@ -215,6 +221,7 @@ pub(crate) fn start(
     listeners.extend(http.map(|http| http.listener));
     let server = Server::new(Parts {
         node,
+        completions: completions.ok(),
         cluster_id: identity.cluster_id,
         listeners,
         signals,

@@ -27,6 +27,7 @@ impl Server {
     /// there was one.
     pub(crate) fn turn(&mut self, events: &mut Events) -> Result<Option<Signal>, Halt> {
         self.take_events(events, self.until_next_turn(Instant::now()))?;
+        self.has_completion = false;
         let mut sockets = Sockets::new(self, events);
         turn(&mut sockets)?;
         let mut times = sockets.times;
@@ -122,9 +123,10 @@ impl Environment for Sockets<'_> {
 
     fn drive(&mut self) -> Result<(), NodeError> {
         let Server { node, network, .. } = self.server;
-        let synced_us = node.counters.syncs_us;
+        let blocked_us = |node: &Node| node.store().disk_usage().took_us();
+        let before_us = blocked_us(node);
         node.drive(network)?;
-        self.times.add(Step::Sync, Duration::from_micros(node.counters.syncs_us - synced_us));
+        self.times.add(Step::Sync, Duration::from_micros(blocked_us(node) - before_us));
         self.times.end_step(Step::Apply);
         Ok(())
     }
@@ -144,7 +146,7 @@ impl Environment for Sockets<'_> {
         self.server.close_queued(self.now);
         self.server.network.measure_send_queues(self.has_ticked);
         self.server.resume_replies();
-        self.now = Instant::now(); // the round trip of a ping must not include the syncs before it
+        self.now = Instant::now(); // the round trip of a ping must not include the work before it
         self.server.serve_links(self.now);
         self.server.node.process.audit_stalled =
             self.server.network.audit.as_mut().is_some_and(|audit| audit.release_written(self.now));

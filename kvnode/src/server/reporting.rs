@@ -75,6 +75,11 @@ impl Server {
                     own_us / 1_000,
                     their_us / 1_000
                 ),
+                Event::StalledLeader { to, stalled_us } => tracing::warn!(
+                    "handing leadership to {}: this disk has not answered for {} ms",
+                    self.node.name_of(*to),
+                    stalled_us / 1_000
+                ),
                 Event::Refused { .. } => {} // logged when its connections are closed
                 Event::Disk(Notice::TailCut { segment, offset }) => {
                     tracing::warn!(

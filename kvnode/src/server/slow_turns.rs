@@ -20,9 +20,9 @@ pub(crate) enum Step {
     Peers,
     /// Accepting connections, reading requests, and waiting for more writes.
     Clients,
-    /// Syncs of the log.
+    /// Calls that wait for the disk. Without AIO, these include every sync of the log.
     Sync,
-    /// The node's own work other than syncs: writing the log, applying entries, snapshots.
+    /// The node's own work: building batches, applying entries, snapshots.
     Apply,
     /// Sending, closing and dialling.
     Send,

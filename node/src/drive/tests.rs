@@ -43,7 +43,7 @@ fn saving_follower() -> (Member, Acknowledgements) {
     let mut outbox = Acknowledgements { sent: Vec::new() };
     receive(&mut follower, 1_000);
     follower.drive();
-    follower.disk.hold_syncs(true);
+    follower.disk.hold_requests(true);
     for _ in 0..2 {
         receive(&mut follower, 1);
         follower.node.drive(&mut outbox).unwrap();
@@ -55,55 +55,20 @@ fn saving_follower() -> (Member, Acknowledgements) {
 fn an_entry_is_acknowledged_only_after_its_save() {
     let (mut follower, mut outbox) = saving_follower();
     assert_eq!(outbox.sent, []);
-    follower.disk.finish_sync();
+    follower.disk.finish_request();
+    follower.node.poll_disk().unwrap();
     follower.node.drive(&mut outbox).unwrap();
     assert_eq!(outbox.sent, [Index(1_002)]);
-    assert!(follower.disk.sync_is_held());
+    assert!(follower.disk.is_held());
 }
 
-/// Returns a follower that has postponed saving an entry, because it expects client 1 to ask for
-/// the next page of a list.
-fn postponing_follower() -> Member {
-    let mut follower = Member::new();
-    follower.disk.set_sync_us(20_000);
+#[test]
+fn a_follower_applies_committed_entries_that_its_own_disk_has_not_saved_yet() {
+    let (mut follower, mut outbox) = saving_follower();
     receive(&mut follower, 1);
-    follower.drive();
-    follower.node.replica.long_reads.page_sent(ClientId(1), true, 0);
-    receive(&mut follower, 1);
-    follower.drive();
-    assert!(follower.node.raft().has_postponed_save());
-    follower
-}
-
-#[test]
-fn a_save_postponed_for_a_list_is_made_when_that_list_ends_not_when_another_clients_does() {
-    let mut follower = postponing_follower();
-    let mut outbox = Acknowledgements { sent: Vec::new() };
-    for (client, acknowledged) in [(2, &[][..]), (1, &[Index(3)])] {
-        follower.node.replica.long_reads.page_sent(ClientId(client), false, 0);
-        while follower.node.has_work() {
-            follower.node.drive(&mut outbox).unwrap();
-        }
-        assert_eq!(outbox.sent, acknowledged);
-    }
-}
-
-#[test]
-fn a_postponed_save_has_a_deadline_at_which_the_node_wakes_up() {
-    let mut follower = postponing_follower();
-    let due_us = follower.node.next_turn_us().expect("a save waits");
-    assert_eq!(due_us, 20_000 + crate::limits::NEXT_PAGE_WAIT_US);
-    follower.node.pass_time(due_us);
-    assert!(follower.node.has_work());
-}
-
-#[test]
-fn a_new_term_is_saved_at_once_even_while_saves_are_postponed() {
-    let mut follower = postponing_follower();
-    let (message, _) = append(Term(6), follower.node.raft().log().last(), 0, &[]);
-    follower.node.peer_message(NodeId(3), message, &[]).expect("no entries");
-    follower.drive();
-    assert_eq!(follower.node.store().promised().hard_state.term, Term(6));
+    follower.node.drive(&mut outbox).unwrap();
+    assert_eq!(follower.node.state.last_applied().index, Index(1_003));
+    assert_eq!(outbox.sent, []);
 }
 
 #[test]

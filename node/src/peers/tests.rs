@@ -347,7 +347,7 @@ fn random_frames_during_slow_syncs_stop_no_node() {
             let follows = Message::Heartbeat { term, leader_commit: Index(0), read_tag: None };
             member.node.peer_message(NodeId(2), follows, &[]).expect("no entries");
         }
-        member.disk.hold_syncs(random.bool());
+        member.disk.hold_requests(random.bool());
         for _ in 0..60 {
             for _ in 0..random.u32(0..4) {
                 let (kind, body) = any_frame(&mut random, member.node.raft());
@@ -358,7 +358,7 @@ fn random_frames_during_slow_syncs_stop_no_node() {
                 }
             }
             if random.u32(0..3) == 0 {
-                member.disk.finish_sync();
+                member.disk.finish_request();
             }
             if random.u32(0..4) == 0 {
                 member.tick(random.u32(0..40));
@@ -411,7 +411,7 @@ fn a_slow_peer_raises_the_election_timeout_up_to_its_cap_only_if_the_quorum_need
 }
 
 #[test]
-fn a_slow_leader_transfers_leadership_only_after_eight_event_loop_turns() {
+fn a_slow_leader_transfers_leadership_only_after_two_seconds() {
     let mut member = Member::leader();
     let hands_over_in_turn = (1..20).find(|_| {
         member.drive();
@@ -422,7 +422,7 @@ fn a_slow_leader_transfers_leadership_only_after_eight_event_loop_turns() {
         for peer in [2, 3] {
             member.node.ponged(NodeId(peer), Duration::ZERO, Timings::default(), 0);
         }
-        member.tick(100);
+        member.tick(25);
         member.node.raft().transferring_to().is_some()
     });
     assert_eq!(hands_over_in_turn, Some(8));

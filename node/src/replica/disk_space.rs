@@ -6,9 +6,9 @@
 //! tells its leader. A leader hands over if a majority of the others has space. If too many disks
 //! are full, it stays leader and answers reads. It accepts deletes as long as its log has space.
 //!
-//! It is worse when a save waits for space: the node can neither vote nor acknowledge, and applies
-//! only what was saved before. If the others commit more than that, they have space, and the leader
-//! steps down at once. Otherwise their saves may be waiting too. Then no vote could be saved
+//! It is worse when a save waits for space: the node can neither vote nor acknowledge. If the
+//! others commit what it has not saved, they have space, and the leader steps down at once.
+//! Otherwise their saves may be waiting too. Then no vote could be saved
 //! anywhere, and the cluster would have no leader at all.
 
 use data::StoreError;
@@ -26,7 +26,10 @@ impl Replica {
     /// short, gives up the files that are only kept for speed.
     pub(super) fn measure_space(&mut self, state: &State) -> Result<(), StoreError> {
         self.snapshot_handler().forget_failed_snapshot(state);
-        if self.space.is_none() && !self.ticked || self.config.max_log_bytes == MaxLogBytes::Never {
+        let is_due = self.space.is_some() || self.ticked;
+        // Looking at the files of a stalled disk could block.
+        if !is_due || self.config.max_log_bytes == MaxLogBytes::Never || self.stalled_us().is_some()
+        {
             return Ok(());
         }
         let free = self.store.disk_free_bytes().unwrap_or(u64::MAX);

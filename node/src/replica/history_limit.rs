@@ -34,7 +34,7 @@ impl Replica {
     /// new limit as an event. A leader logs an entry if the limit must change, or is exceeded.
     pub(crate) fn fit_history(&mut self, state: &State) {
         let history = &state.keyspace.history;
-        if self.history.measure_at_us <= self.clock.now_us {
+        if self.history.measure_at_us <= self.clock.now_us && self.stalled_us().is_none() {
             self.history.measure_at_us = self.clock.now_us + FILES_MEASURED_EVERY_US;
             self.history.own = Some(self.own_budget(state));
             self.history.is_new = true;

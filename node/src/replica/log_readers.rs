@@ -1,16 +1,13 @@
 //! Reads log entries for archivers (`kvarchive`), which fetch them as clients.
 //!
-//! An archiver that keeps up is served from memory. For those that are behind, a turn reads the
-//! disk once at most, and a pause follows. The pause is kept even if the node seems idle, because a
-//! follower does not see the clients that wait for it. The log is never kept on disk for an
-//! archiver, so a stalled one cannot fill the disk.
+//! An archiver that keeps up is served from memory. One that is behind gets no entries at first,
+//! and finds them in memory when it asks again. The log is never kept on disk for an archiver, so a
+//! stalled one cannot fill the disk.
 
 use data::StoreError;
 use raft::Index;
 
-use crate::limits::{
-    LOG_READER_ACTIVE_US, LOG_READER_READ_LEN, LOG_READER_TIME_PARTS, PACING_SYNC_US_MAX,
-};
+use crate::limits::LOG_READER_ACTIVE_US;
 use crate::replica::Replica;
 
 /// What a node remembers of the archivers' requests. It does not tell the archivers apart.
@@ -22,10 +19,8 @@ pub(super) struct LogReaders {
     /// The value of `lowest` in the previous period, whose archivers may not have asked again yet.
     lowest_before: Option<Index>,
     period_end_us: u64,
-    /// The time before which no further disk read is made for an archiver.
-    pause_until_us: u64,
-    /// Whether the disk was read for an archiver in this turn, which may happen only once.
-    pub(super) has_read: bool,
+    /// The entry that an archiver has last asked for in vain, because it is only on disk.
+    pub(super) wanted: Option<Index>,
 }
 
 impl LogReaders {
@@ -51,17 +46,21 @@ impl LogReaders {
 
 impl Replica {
     /// Returns the encoded entries after `after` and up to `last`, as many as fit into one reply.
-    /// The result is empty if they are only on disk and the next disk read is not due yet. Returns
-    /// `None` if this node no longer has the first of them, or finds it damaged.
+    /// The result is empty if they are only on disk so far. Returns `None` if this node no longer
+    /// has the first of them, or has found it damaged.
     pub(crate) fn read_log(
         &mut self,
         after: Index,
         last: Index,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if after < last && !self.load_if_due(after.next())? {
+        let in_memory = self.store.in_memory();
+        let first = after.next();
+        let must_read = first <= last && !in_memory.contains(first);
+        if first <= last && first < self.store.first_index()
+            || must_read && self.store.is_unreadable_from(first)
+        {
             return Ok(None);
         }
-        let in_memory = self.store.in_memory();
         let mut entries = Vec::new();
         let mut read_until = after;
         while read_until < last && in_memory.contains(read_until.next()) {
@@ -73,31 +72,19 @@ impl Replica {
             entries.extend_from_slice(entry);
             read_until = read_until.next();
         }
+        if read_until < last && !in_memory.contains(read_until.next()) {
+            self.log_readers.wanted = Some(read_until.next());
+        }
         self.log_readers.has_read_until(read_until, self.clock.now_us);
         Ok(Some(entries))
     }
 
-    /// Reads entries from `first` on into memory, unless they are there already or disk reads for
-    /// archivers must pause. Returns false only if entry `first` was compacted away or is damaged.
-    fn load_if_due(&mut self, first: Index) -> Result<bool, StoreError> {
-        if first < self.store.first_index() {
-            return Ok(false);
-        }
-        let now_us = self.clock.now_us;
-        let must_wait = self.log_readers.has_read || now_us < self.log_readers.pause_until_us;
-        if must_wait || self.store.in_memory().contains(first) {
-            return Ok(true);
-        }
-        let (is_intact, read) = self.measure_read(|replica| {
-            match replica.store.read_ahead(first, LOG_READER_READ_LEN) {
-                // The store has noted the damage for the repair, and other nodes have the entry.
-                Err(StoreError::Corrupt { .. }) => Ok(false),
-                read => read.map(|()| true),
-            }
-        })?;
-        let pause_us = LOG_READER_TIME_PARTS * read.took_us.min(PACING_SYNC_US_MAX);
-        self.log_readers.pause_until_us = now_us + pause_us;
-        self.log_readers.has_read = true;
-        Ok(is_intact)
+    /// Returns the entry from which the disk should be read for an archiver, if any.
+    pub(super) fn entry_for_archiver(&self) -> Option<Index> {
+        let store = &self.store;
+        self.log_readers.wanted.filter(|first| {
+            (store.first_index()..=store.last_index()).contains(first)
+                && !store.in_memory().contains(*first)
+        })
     }
 }

@@ -8,10 +8,10 @@
 use std::collections::VecDeque;
 
 use data::{Missing, Notice, StoreError};
-use raft::EntryId;
+use raft::{EntryId, Index};
 
 use crate::event::Event;
-use crate::limits::{BOOKKEEPING_TIME_PARTS, DAY_US, PACING_SYNC_US_MAX};
+use crate::limits::DAY_US;
 use crate::replica::Replica;
 use crate::replica::roster::Roster;
 use crate::state::State;
@@ -23,6 +23,9 @@ pub(crate) struct Repairs {
     /// Whether the members or the cluster level (the version of operations and formats) have
     /// changed since their copy outside the log was saved.
     pub(super) is_roster_due: bool,
+    /// The next copy of the members and the level, and the entry up to which the log must be saved
+    /// before it.
+    next_roster: Option<(Index, data::Roster)>,
     scrub_at_us: u64,
     pass_began_us: Option<u64>,
     /// The time at which the last background check of all files for damage ended.
@@ -81,7 +84,19 @@ impl Replica {
             .as_ref()
             .is_none_or(|roster| roster.index < state.last_applied().index);
         if is_newer && state.members.formed() && std::mem::take(&mut self.repairs.is_roster_due) {
-            self.store.set_roster(Roster::encode(state, self.id()));
+            self.repairs.next_roster =
+                Some((state.last_applied().index, Roster::encode(state, self.id())));
+        }
+        self.record_applied();
+    }
+
+    /// Passes on to the store what is both applied and saved. A start takes the entries that its
+    /// files call applied for committed, so they must not name one that the log may lack.
+    pub(crate) fn record_applied(&mut self) {
+        let saved = self.raft.log().stable_index();
+        self.store.set_applied(self.raft.applied_index().min(saved));
+        if let Some((_, roster)) = self.repairs.next_roster.take_if(|(index, _)| *index <= saved) {
+            self.store.set_roster(roster);
         }
     }
 
@@ -107,27 +122,25 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks the next slice of the node's files for damage, if that is due, and returns whether it
-    /// was. Call `maintain_repairs` afterwards.
-    pub(super) fn scrub_step(&mut self) -> Result<bool, StoreError> {
+    pub(super) fn is_scrub_due(&self) -> bool {
+        self.repairs.scrub_at_us <= self.clock.now_us
+    }
+
+    /// Starts to check the next slice of the node's files for damage.
+    pub(super) fn scrub_step(&mut self) -> Result<(), StoreError> {
         let now_us = self.clock.now_us;
-        if !self.ticked || now_us < self.repairs.scrub_at_us || self.store.lacks_descriptors() {
-            return Ok(false);
-        }
-        let (is_at_end, read) = self.measure_read(|replica| replica.store.scrub_slice())?;
+        let is_at_end = self.store.scrub_slice()?;
         let bounds = &self.config.bounds;
         let repairs = &mut self.repairs;
         let took_us = now_us - *repairs.pass_began_us.get_or_insert(now_us);
-        let interval_us = u64::from(bounds.scrub_ticks) * self.config.tick_us;
-        let paced_us = BOOKKEEPING_TIME_PARTS * read.took_us.min(PACING_SYNC_US_MAX);
-        repairs.scrub_at_us = now_us + interval_us.max(paced_us);
+        repairs.scrub_at_us = now_us + u64::from(bounds.scrub_ticks.max(1)) * self.config.tick_us;
         if is_at_end {
             repairs.scrub_at_us += (bounds.scrub_pause_factor * (took_us + 1_000_000)).min(DAY_US);
             repairs.pass_began_us = None;
             repairs.scrubbed_us = Some(now_us);
             repairs.scrub_count += 1;
         }
-        Ok(true)
+        Ok(())
     }
 
     pub(crate) fn take_notices(&mut self) {
@@ -143,7 +156,7 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-    use raft::{AppendOutcome, Index, Message};
+    use raft::{AppendOutcome, Message};
     use wire::{Op, Query, RangeRead, RefusedReason, Request, SessionId, TokenHash, WriteId};
 
     use super::*;
@@ -190,7 +203,7 @@ mod tests {
                 (0..9).try_for_each(|_| put(&mut leader, b"other")),
                 Err(NodeError::Memory)
             ));
-            while leader.node.replica.snapshot_handler().finish_snapshot_step().unwrap() {}
+            while leader.node.replica.snapshot_handler().write_own().unwrap() {}
             assert_eq!(leader.node.store().snapshot(), before);
         }
     }

@@ -13,8 +13,12 @@ const RECENT_US: u64 = 15_000_000;
 /// pause, which says nothing about its next sync.
 const OUTLIERS: usize = 2;
 
-/// The number of latest samples of which the median is taken.
-const MEDIAN_OF: usize = 7;
+/// The number of latest samples whose median says what is usual.
+const STEADY_OF: usize = 7;
+
+/// The number of latest samples whose median says what to expect next. The syncs of a single vote
+/// replace them all.
+const NEXT_OF: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Samples {
@@ -57,11 +61,7 @@ impl Samples {
         let Some(&Sample { at_us: last_at_us, duration_us: last_us }) = self.samples.front() else {
             return Estimate::default();
         };
-        let mut latest: [u64; MEDIAN_OF] =
-            std::array::from_fn(|age| self.samples.get(age).map_or(0, |sample| sample.duration_us));
-        latest.sort_unstable();
-        let median_us = latest[MEDIAN_OF / 2];
-        let next_us = last_us.max(median_us);
+        let next_us = last_us.max(self.median_us::<NEXT_OF>());
         let is_recent = |at_us: u64| now_us < at_us + RECENT_US;
         if !is_recent(last_at_us) {
             return Estimate { next_us, ..Estimate::default() };
@@ -73,7 +73,24 @@ impl Samples {
                 longest.sort_unstable();
             }
         }
-        Estimate { recent_us: longest[0], next_us, steady_us: last_us.min(median_us) }
+        Estimate {
+            recent_us: longest[0],
+            next_us,
+            steady_us: last_us.min(self.median_us::<STEADY_OF>()),
+        }
+    }
+
+    fn median_us<const COUNT: usize>(&self) -> u64 {
+        let mut latest: [u64; COUNT] =
+            std::array::from_fn(|age| self.samples.get(age).map_or(0, |sample| sample.duration_us));
+        latest.sort_unstable();
+        latest[COUNT / 2]
+    }
+}
+
+impl Estimate {
+    pub(super) fn longest_us(self) -> u64 {
+        self.recent_us.max(self.next_us)
     }
 }
 

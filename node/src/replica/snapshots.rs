@@ -13,7 +13,8 @@ mod take; // taking snapshots of this node's own state, and compaction
 use std::collections::BTreeMap;
 
 use catch_up::{Allowances, CatchUp};
-use data::Store;
+use data::limits::BLOCK_LEN;
+use data::{Store, Unfinished};
 use incoming::SnapshotReceiver;
 use raft::{CoverageMarks, NodeId, Raft};
 use send::SnapshotSender;
@@ -24,7 +25,7 @@ use super::clock::ClusterClock;
 use super::disk_space::Space;
 use crate::config::NodeConfig;
 use crate::event::Event;
-use crate::limits::BEHIND_LOGGED_AFTER_US;
+use crate::limits::{BEHIND_LOGGED_AFTER_US, SMALL_STATE_SLICES};
 use crate::state::State;
 
 /// The progress of the snapshots that this node takes, sends and receives.
@@ -86,7 +87,7 @@ impl Snapshots {
         self.sender.tick(is_link_idle);
     }
 
-    /// Returns the peers that wait for a snapshot chunk which may be read from disk now.
+    /// Returns the peers whose next chunk of a snapshot must be read from disk.
     pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
         self.sender.waiting_peers()
     }
@@ -97,8 +98,22 @@ impl SnapshotPolicy<'_> {
     pub(crate) fn has_work(&self, state: &State) -> bool {
         self.has_slice_to_take(state)
             || self.can_install()
+            || self.has_lost_incoming()
             || self.snapshots.sender.has_work()
             || self.snapshots.receiver.has_work(self.fetch_timeout_us(), self.clock.now_us)
+    }
+}
+
+impl SnapshotPolicy<'_> {
+    /// Returns how many long writes the bytes of an unfinished snapshot that are only in memory
+    /// would make. The first is worth starting, and with the second no more bytes should be added.
+    fn unwritten_writes(&self, which: Unfinished) -> u64 {
+        let write_len = (SMALL_STATE_SLICES * self.config.bounds.slice_bytes).max(BLOCK_LEN);
+        self.store.unwritten_len(which) / write_len as u64
+    }
+
+    fn is_buffer_full(&self, which: Unfinished) -> bool {
+        1 < self.unwritten_writes(which)
     }
 }
 

@@ -1,8 +1,8 @@
 //! When a leader hands over, and to whom.
 //!
-//! There is one order of successors, whether the leader stops, lacks disk space or memory, is slow,
-//! or avoids leading. With an order for each reason, one could undo what another has done, and
-//! leadership would circle.
+//! There is one order of successors, whether the leader stops, lacks disk space or memory, is slow
+//! or stalled, or avoids leading. With an order for each reason, one could undo what another has
+//! done, and leadership would circle.
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use super::Replica;
 use crate::event::Event;
 use crate::limits::{
     HAND_OVER_EVERY_ELECTIONS, PROPOSED_BYTES_MAX, SLOW_LEADER_FORGOTTEN_US, SLOW_LEADER_MARGIN_US,
-    SLOW_LEADER_TURNS, SLOW_LEADER_US,
+    SLOW_LEADER_US,
 };
 
 /// The timers that keep a leader from handing over too soon or too often.
@@ -59,6 +59,9 @@ impl Replica {
         let successor = self
             .choose_successor(data_bytes)
             .filter(|peer| self.drawbacks(*peer, data_bytes) <= own);
+        if self.hand_over_if_stalled() {
+            return;
+        }
         match successor {
             Some(to) if own.avoids_leading && !self.avoids_leading(to) => self.give_way(to),
             _ => self.hand_over_if_slow(successor, ticks),
@@ -129,6 +132,23 @@ impl Replica {
         }
     }
 
+    /// Hands over if this leader's disk is stalled while the others go on committing. That costs
+    /// the clients a moment, so it waits for some seconds, unless too many entries wait for the
+    /// disk. Returns whether a transfer has begun.
+    fn hand_over_if_stalled(&mut self) -> bool {
+        let Some(stalled_us) = self.stalled_us() else { return false };
+        // Without a recent commit, all disks may be stalled, and no vote could be saved.
+        let heartbeat_us = u64::from(self.config.heartbeat_ticks) * self.config.tick_us;
+        let is_committing = self.clock.now_us < self.committed_us + heartbeat_us;
+        let is_due = SLOW_LEADER_US <= stalled_us && is_committing || self.is_disk_behind();
+        let is_left_behind = self.raft.log().stable_index() < self.raft.commit_index();
+        let has_begun = is_due && is_left_behind && self.try_hand_over();
+        if let Some(to) = self.raft.transferring_to().filter(|_| has_begun) {
+            self.events.push(Event::StalledLeader { to, stalled_us });
+        }
+        has_begun
+    }
+
     /// Hands over if the successor has been clearly faster for some seconds. Each time a node waits
     /// twice as long, so leadership cannot circle if leading itself makes a node slow.
     fn hand_over_if_slow(&mut self, successor: Option<NodeId>, ticks: u32) {
@@ -143,7 +163,7 @@ impl Replica {
         if succession.handed_over_us + SLOW_LEADER_FORGOTTEN_US <= now_us {
             succession.hand_overs = 0;
         }
-        succession.outrun_us += passed_us.min(SLOW_LEADER_US / SLOW_LEADER_TURNS);
+        succession.outrun_us += passed_us;
         if SLOW_LEADER_US << succession.hand_overs <= succession.outrun_us && self.try_hand_over() {
             self.succession.outrun_us = 0;
             self.succession.handed_over_us = now_us;

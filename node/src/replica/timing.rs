@@ -1,13 +1,16 @@
 //! How fast the disks and links of the cluster are, and the timeouts that follow from that.
 //!
-//! A node measures its own syncs and its round trips, and each pong tells it the syncs of a peer.
-//! Its election timeout is a multiple of the slowest exchange with the fastest majority that it
-//! belongs to. So one slow node makes nobody else patient, unless the others need it. Only answers
-//! are measured, so a partition raises nothing.
+//! There are two clocks. Whether a peer is *alive* shows within a round trip, unless a call to its
+//! disk blocks it. How long it needs for a *save*, and so for a vote or an acknowledgement, also
+//! depends on its syncs. A node measures its round trips and its own disk, and each pong tells it
+//! about the disk of a peer. Its election timeout is a multiple of the slowest save in the fastest
+//! majority that it belongs to. So one slow node makes nobody else patient, unless the others need
+//! it. Only answers are measured, so a partition raises nothing.
 
 use std::collections::BTreeMap;
 
-use raft::NodeId;
+use data::{DiskCall, DiskUsage};
+use raft::{NodeId, Timeout};
 use wire::HistoryBudget;
 use wire::client::status::{Measured, RoundTrip};
 use wire::limits::TIMEOUT_FACTOR;
@@ -21,13 +24,26 @@ use crate::limits::{READS_REPORTED_US, TIMEOUT_US_MAX};
 /// The measured speeds of this node's disk, and of its peers and the links to them.
 #[derive(Default)]
 pub(crate) struct Timing {
+    tick_us: u64,
     syncs: Samples,
     /// The estimate from `syncs`, updated at each tick and after a slower sync.
     sync: Estimate,
-    /// The durations of background reads, which stall the node as syncs do.
     reads: Samples,
-    /// The estimate from `reads`, updated at each tick and read.
-    read: Estimate,
+    /// The times for which calls to the disk have blocked a turn.
+    blocks: Samples,
+    /// The longest such time that is to be expected.
+    blocked_us: u64,
+    /// The store's completed requests, when they were last looked at.
+    requests: DiskUsage,
+    /// The store's total of blocked time at the end of the last turn, or `None` before the first.
+    blocked_total_us: Option<u64>,
+    /// Whether a request has completed in this turn.
+    has_completed: bool,
+    /// The time since which the request in flight is known.
+    busy_since_us: Option<u64>,
+    /// The time by which the last turn was longer than a tick. A completion may have lain unnoticed
+    /// for that long.
+    pub(crate) late_us: u64,
     peers: BTreeMap<NodeId, Peer>,
     /// The time that a commit would take if this node led, or `None` if it hears no majority.
     commit_us: Option<u64>,
@@ -51,73 +67,75 @@ struct Peer {
     silent_ticks: u32,
     /// Whether the peer's process has exited since its last pong.
     has_ended: bool,
-    /// The number of pongs from the peer since this node's disk last stalled.
-    pongs_since_stall: u32,
 }
 
-/// Durations of one exchange with a peer, which is a round trip and a sync, in microseconds.
+/// Durations of one exchange with a peer, in microseconds.
 impl Peer {
-    fn recent_us(&self) -> u64 {
-        self.round_trip.recent_us + micros(self.timings.recent_sync_ms)
+    /// Returns the time within which the peer answers a ping.
+    fn answer_us(&self) -> u64 {
+        self.round_trip.longest_us() + micros(self.timings.recent_sync_ms)
     }
 
+    /// Returns the expected time of a round trip and a sync.
     fn next_us(&self) -> u64 {
         self.round_trip.next_us + micros(self.timings.next_sync_ms)
     }
 
-    fn longest_us(&self) -> u64 {
-        self.recent_us().max(self.next_us())
+    fn save_us(&self) -> u64 {
+        self.answer_us().max(self.next_us())
     }
 
     fn steady_us(&self) -> u64 {
-        let Timings { recent_sync_ms, next_sync_ms, .. } = self.timings;
-        self.round_trip.steady_us + micros(recent_sync_ms.min(next_sync_ms))
+        self.round_trip.steady_us + micros(self.timings.next_sync_ms)
     }
 }
 
 impl Timing {
+    pub(super) fn new(tick_us: u64) -> Timing {
+        Timing { tick_us, ..Timing::default() }
+    }
+
+    /// Takes samples from the store's completed `requests`, and notes whether one is in flight.
+    pub(super) fn note_requests(&mut self, requests: DiskUsage, is_busy: bool, now_us: u64) {
+        if requests != self.requests {
+            let before = std::mem::replace(&mut self.requests, requests);
+            let mean_us = |kind| {
+                let new = requests.of(kind).since(before.of(kind));
+                Some(new.took_us.checked_div(new.count)?.saturating_sub(self.late_us))
+            };
+            let read_us = mean_us(DiskCall::Read);
+            if let Some(sync_us) = mean_us(DiskCall::Sync) {
+                self.synced(sync_us, now_us);
+            }
+            if let Some(read_us) = read_us {
+                self.reads.add(read_us, now_us);
+            }
+            self.has_completed = true;
+            self.busy_since_us = None;
+        }
+        self.busy_since_us = is_busy.then_some(self.busy_since_us.unwrap_or(now_us));
+    }
+
     pub(crate) fn synced(&mut self, sync_us: u64, now_us: u64) {
         self.syncs.add(sync_us, now_us);
-        if self.sync.next_us.min(self.sync.recent_us) < sync_us {
+        if self.sync.next_us < sync_us {
             self.sync = self.syncs.estimate(now_us); // pings are answered before the next tick
         }
-        self.note_stall(sync_us);
     }
 
-    pub(super) fn has_read(&mut self, read_us: u64, now_us: u64) {
-        self.reads.add(read_us, now_us);
-        self.read = self.reads.estimate(now_us);
-        self.note_stall(read_us);
-    }
-
-    /// Restarts the counts of pongs if a wait for the disk was about as long as the longest recent
-    /// one.
-    fn note_stall(&mut self, waited_us: u64) {
-        if self.stall_us() <= 2 * waited_us {
-            for peer in self.peers.values_mut() {
-                peer.pongs_since_stall = 0;
-            }
+    /// Notes for how long calls to the disk have blocked so far, at the end of a turn.
+    pub(super) fn note_blocked(&mut self, total_us: u64, now_us: u64) {
+        let blocked_us = total_us - self.blocked_total_us.replace(total_us).unwrap_or(total_us);
+        // A turn that has not used the disk says nothing about it.
+        if std::mem::take(&mut self.has_completed) || self.tick_us <= blocked_us {
+            self.blocks.add(blocked_us, now_us);
+            self.blocked_us = self.blocked_us.max(blocked_us);
         }
-    }
-
-    /// Returns whether a burst that has stalled this node's disk may still hold up `leader`,
-    /// without showing in the measurements that the leader has reported.
-    fn may_share_stall(&self, leader: NodeId) -> bool {
-        // If this disk has been slow for a while, the leader has long reported whether its own is.
-        let is_sudden = 2 * self.sync.steady_us < self.stall_us();
-        // The first pong may have been sent before the stall, but the second answers a later ping.
-        let has_reported = self.peers.get(&leader).is_some_and(|peer| 2 <= peer.pongs_since_stall);
-        is_sudden && !has_reported
-    }
-
-    /// Returns the longest recent wait for the disk, in a sync or a read, apart from outliers.
-    fn stall_us(&self) -> u64 {
-        self.sync.recent_us.max(self.read.recent_us)
     }
 
     /// Records a pong that has arrived `took_us` after its ping.
     pub(crate) fn ponged(&mut self, peer: NodeId, took_us: u64, timings: Timings, now_us: u64) {
-        // The ping may have waited for two syncs of the peer, and the pong for this node.
+        // The ping may have waited for two blocked turns of the peer, and the pong for this node.
         let waited_us =
             2 * micros(timings.recent_sync_ms) + now_us.saturating_sub(self.listened_us);
         let peer = self.peers.entry(peer).or_default();
@@ -127,7 +145,6 @@ impl Timing {
         peer.ponged_us = now_us;
         peer.silent_ticks = 0;
         peer.has_ended = false;
-        peer.pongs_since_stall = peer.pongs_since_stall.saturating_add(1);
     }
 
     /// Notes that the process of a peer has ended, so that no timeout relies on its speed.
@@ -147,7 +164,7 @@ impl Timing {
     pub(crate) fn own(&self, history_budget: Option<HistoryBudget>, wall_ms: u64) -> Timings {
         let millis = |us: u64| u16::try_from(us / 1_000).unwrap_or(u16::MAX);
         Timings {
-            recent_sync_ms: millis(self.stall_us()),
+            recent_sync_ms: millis(self.blocked_us),
             next_sync_ms: millis(self.sync.next_us),
             commit_ms: self.commit_us.map_or(u16::MAX, |us| millis(us.max(self.sync.next_us))),
             history_budget,
@@ -184,9 +201,23 @@ impl Replica {
         u64::from(self.raft.election_ticks()) * self.config.tick_us
     }
 
-    /// How long this peer may take to answer.
+    /// Returns for how long the request in flight has been stalled, or `None` if there is none that
+    /// takes far longer than expected.
+    pub(crate) fn stalled_us(&self) -> Option<u64> {
+        let age_us = self.clock.now_us - self.timing.busy_since_us?;
+        let expected_us = self.timing.sync.next_us.saturating_mul(TIMEOUT_FACTOR);
+        (expected_us.min(TIMEOUT_US_MAX).max(self.config.election_us_min()) <= age_us)
+            .then_some(age_us)
+    }
+
+    /// Returns how long this peer may be silent.
+    pub(crate) fn peer_silence_us(&self, peer: NodeId) -> u64 {
+        u64::from(self.raft.peer_timeout(peer).silence_ticks) * self.config.tick_us
+    }
+
+    /// Returns how long this peer may take for an answer that needs its disk.
     pub(crate) fn peer_timeout_us(&self, peer: NodeId) -> u64 {
-        u64::from(self.raft.peer_timeout_ticks(peer)) * self.config.tick_us
+        u64::from(self.raft.peer_timeout(peer).save_ticks) * self.config.tick_us
     }
 
     /// Computes raft's timeouts from the measured speeds of disks and links. Call it before raft
@@ -196,29 +227,34 @@ impl Replica {
         let tick_us = self.config.tick_us;
         self.timing.listened_us = now_us;
         self.timing.sync = self.timing.syncs.estimate(now_us);
-        self.timing.read = self.timing.reads.estimate(now_us);
+        self.timing.blocked_us = self.timing.blocks.estimate(now_us).longest_us();
         self.timing.peers.retain(|_, peer| {
             peer.silent_ticks += ticks.min(self.config.heartbeat_ticks);
             u64::from(peer.silent_ticks) * tick_us < 2 * TIMEOUT_US_MAX
         });
         self.timing.commit_us = self.majority_us(self.timing.sync.next_us, Peer::next_us);
-        let stall_us = self.timing.stall_us();
-        // Without a majority that answers, expect the slowest voter to be needed. The fastest may
-        // be the one that is dead. The first election of a cluster needs the slowest in any case.
-        let majority_us = self
-            .majority_us(stall_us, Peer::recent_us)
-            .filter(|_| !self.raft.requires_every_vote())
-            .unwrap_or_else(|| self.voters().map(Peer::recent_us).fold(stall_us, u64::max));
-        let peers = self.timing.peers.iter();
-        self.raft.set_timeouts(
-            timeout_ticks(majority_us, tick_us),
-            peers.map(|(id, peer)| (*id, timeout_ticks(peer.longest_us(), tick_us))),
+        let blocked_us = self.timing.blocked_us;
+        let timeout = |answer_us, save_us| Timeout {
+            silence_ticks: timeout_ticks(answer_us, tick_us),
+            save_ticks: timeout_ticks(save_us, tick_us),
+        };
+        let majority = timeout(
+            self.expected_majority_us(blocked_us, Peer::answer_us),
+            self.expected_majority_us(blocked_us.max(self.timing.sync.next_us), Peer::save_us),
         );
-        // A burst often stalls all disks at once.
-        let is_shared =
-            self.raft.leader().is_some_and(|leader| self.timing.may_share_stall(leader));
-        self.raft.set_sudden_timeout(if is_shared { timeout_ticks(stall_us, tick_us) } else { 0 });
+        let peers = self.timing.peers.iter();
+        let peers = peers.map(|(id, peer)| (*id, timeout(peer.answer_us(), peer.save_us())));
+        self.raft.set_timeouts(majority, peers);
+        self.raft.set_disk_stalled(self.stalled_us().is_some());
         self.log_timeout();
+    }
+
+    /// Returns `majority_us`, or the time of the slowest voter if no majority answers: the fastest
+    /// may be the one that is dead. The first election of a cluster needs the slowest in any case.
+    fn expected_majority_us(&self, own_us: u64, duration_us: fn(&Peer) -> u64) -> u64 {
+        self.majority_us(own_us, duration_us)
+            .filter(|_| !self.raft.requires_every_vote())
+            .unwrap_or_else(|| self.voters().map(duration_us).fold(own_us, u64::max))
     }
 
     /// Returns whether a peer's last pong has said that it is stopping.
@@ -240,7 +276,7 @@ impl Replica {
     fn answers(&self, peer: &Peer) -> bool {
         let config = &self.config;
         let timeout_ticks =
-            timeout_ticks(peer.longest_us(), config.tick_us).max(config.election_ticks);
+            timeout_ticks(peer.answer_us(), config.tick_us).max(config.election_ticks);
         !peer.has_ended && peer.silent_ticks <= config.heartbeat_ticks + timeout_ticks / 2
     }
 
@@ -275,7 +311,7 @@ impl Replica {
         if (2 * logged_us <= timeout_us || has_fallen) && !self.is_sole_voter() {
             self.timing.logged_timeout_us = Some(timeout_us);
             self.timing.logged_at_us = now_us;
-            self.events.push(Event::Timeout { timeout_us, sync_us: self.timing.sync.recent_us });
+            self.events.push(Event::Timeout { timeout_us, sync_us: self.timing.sync.next_us });
         }
     }
 

@@ -125,7 +125,8 @@ impl MembershipHandler<'_> {
             raft.membership().voters.contains(&peer)
                 && raft.has_heard_since(peer, *since_ticks)
                 && !raft.has_caught_up(peer)
-                && waited_ticks < SLOW_VOTER_TIMEOUTS * u64::from(raft.peer_timeout_ticks(peer))
+                && waited_ticks
+                    < SLOW_VOTER_TIMEOUTS * u64::from(raft.peer_timeout(peer).save_ticks)
         };
         let planned = members.after(change, raft.log().last_index().next());
         let lacks_members = planned

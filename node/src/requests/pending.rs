@@ -171,9 +171,8 @@ impl Requests {
         self.replies.extend(self.operators.leadership_lost());
     }
 
-    /// Fails the reads whose read index an earlier leader has confirmed. This node may never apply
-    /// that index.
-    pub(crate) fn leader_changed(&mut self, not_leader: &Reply) {
+    /// Fails the reads that wait for their read index, because this node may never apply it.
+    pub(crate) fn fail_confirmed_reads(&mut self, not_leader: &Reply) {
         self.replies.extend(
             self.reads.fail_confirmed().into_iter().map(|request| (request, not_leader.clone())),
         );

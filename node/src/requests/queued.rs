@@ -110,7 +110,10 @@ impl Node {
         let raft = &self.replica.raft;
         let has_capacity = match raft.is_leader() {
             // On full disks the proposed writes may wait for ever. Later ones must learn why.
-            true => !self.requests.writes.is_full() || !raft.majority_has_space(),
+            true => {
+                !self.requests.writes.is_full() && !self.replica.is_disk_behind()
+                    || !raft.majority_has_space()
+            }
             false => account.has_quota(Resource::ForwardedWrites),
         };
         has_capacity && account.may_work()

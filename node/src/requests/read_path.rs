@@ -138,6 +138,17 @@ impl Node {
         self.requests.fail_reads(batch, &reply);
     }
 
+    /// Sends the readers of a follower elsewhere, if it gets no more entries because its disk is
+    /// stalled.
+    pub(crate) fn fail_reads_behind_stall(&mut self) {
+        let age_ms = self.requests.staleness.ms(self.replica.clock.now_us).unwrap_or(u64::MAX);
+        let is_behind = self.replica.config.election_us_min() / 1_000 <= age_ms;
+        if is_behind && self.replica.stalled_us().is_some() && !self.raft().is_leader() {
+            let not_leader = self.not_leader();
+            self.requests.fail_confirmed_reads(&not_leader);
+        }
+    }
+
     /// Makes the reply to a read, or returns `None` if the read must wait. Reads of a client with a
     /// full output buffer are parked, because short requests must not fill the memory with values.
     /// Fails if the disk fails.
@@ -158,17 +169,7 @@ impl Node {
             return Ok(None);
         }
         let reply = match &read.wanted {
-            Wanted::Query(query) => {
-                let reply = self.reply_to_query(&read.request, query)?;
-                if let Some(has_next) = has_next_local_page(query, &reply) {
-                    self.replica.long_reads.page_sent(
-                        read.request.client,
-                        has_next,
-                        self.replica.clock.now_us,
-                    );
-                }
-                reply
-            }
+            Wanted::Query(query) => self.reply_to_query(&read.request, query)?,
             Wanted::TxnReads(command, written) => self.transacted(&read.request, command, *written),
             Wanted::Denial(reply, term) if *term == self.replica.raft.term() => (**reply).clone(),
             Wanted::Denial(..) => self.not_leader(),
@@ -365,28 +366,5 @@ impl Node {
             }
             Query::Users => USERS_LEN_MAX,
         }
-    }
-}
-
-/// Returns whether another page follows `reply`, for a paged read in whose favour saves may be
-/// postponed. Returns `None` for any other query.
-///
-/// Only reads that a node answers without its peers qualify, because a postponed save would delay
-/// the others. Pages of changes with a size limit of the client's choice do not, or a client could
-/// keep the writers waiting at no cost to itself.
-fn has_next_local_page(query: &Query, reply: &Reply) -> Option<bool> {
-    match (query, reply) {
-        (Query::ScanNext { .. }, Reply::Range(page)) => Some(page.scan.is_some()),
-        (Query::Range { stale: true, read, .. }, Reply::Range(page))
-            if matches!(read.at, At::Position(_)) =>
-        {
-            Some(read.after(page).is_some())
-        }
-        (
-            Query::Events(EventsRead { wait_ms: Some(0), bytes_max: None, .. }),
-            Reply::Events(page),
-        ) => Some(!page.is_last()),
-        (Query::Backup { .. } | Query::Base, Reply::Backup(part)) => Some(!part.last),
-        _ => None,
     }
 }

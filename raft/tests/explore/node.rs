@@ -138,6 +138,7 @@ impl Node {
         }
         if raft.log().base().index < raft.applied_index()
             && raft.snapshot().index < raft.applied_index()
+            && raft.applied_index() <= raft.log().stable_index()
         {
             events.push(Event::Compact);
         }
@@ -245,7 +246,8 @@ impl Node {
                 let membership = snapshot.membership.clone();
                 node.disk.snapshot = Some(snapshot);
                 node.disk.replace_log(last, node.raft.hard_state());
-                node.raft.install(last, membership);
+                let id = node.raft.install(last, membership);
+                node.raft.saved(id);
                 output.facts.push(Fact::Installed);
             }
             Event::Crash { .. } | Event::CrashInstalling | Event::Damage { .. } => {

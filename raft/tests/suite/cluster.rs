@@ -281,7 +281,6 @@ impl Cluster {
             for index in (first.0..=last.0).map(Index) {
                 let term =
                     member.raft.log().term_at(index).expect("handed out entries are in the log");
-                assert_eq!(member.disk.term_at(index), Some(term), "{index} is on disk");
                 member.applied.push(EntryId { index, term });
             }
             self.input(node, |raft| raft.applied(last));
@@ -501,8 +500,11 @@ impl Cluster {
         }
     }
 
-    /// Writes a snapshot of everything applied.
+    /// Writes a snapshot of everything applied, unless the log on disk lacks some of that.
     pub(crate) fn take_snapshot(&mut self, node: u64) {
+        if self.raft(node).log().stable_index() < self.raft(node).applied_index() {
+            return;
+        }
         let membership = self.applied_membership(node);
         let member = self.members.get_mut(&NodeId(node)).unwrap();
         let snapshot = Snapshot { applied: member.applied.clone(), membership };
@@ -565,7 +567,10 @@ impl Cluster {
         disk.replace_log(last, raft.hard_state());
         *applied = snapshot.applied;
         self.trace.push(format!("n{node} installs the snapshot {last}"));
-        self.input(node, |raft| raft.install(last, snapshot.membership));
+        self.input(node, |raft| {
+            let id = raft.install(last, snapshot.membership);
+            raft.saved(id);
+        });
         self.turn(node);
     }
 

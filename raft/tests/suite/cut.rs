@@ -16,7 +16,12 @@ fn cut_node() -> Cluster {
 
 /// Returns the report of an intact voter whose log ends with this entry of term 1.
 fn intact(last_index: u64) -> LogReport {
-    LogReport { last: entry_id(last_index, 1), is_complete: true, may_lead: true }
+    LogReport {
+        last: entry_id(last_index, 1),
+        is_complete: true,
+        may_lead: true,
+        disk_stalled: false,
+    }
 }
 
 fn report(cluster: &mut Cluster, from: u64, report: LogReport) {

@@ -66,7 +66,8 @@ fn t54_an_installed_snapshot_replaces_the_log_and_the_membership() {
     assert_eq!(step(&mut raft, 2, offer(11, (11, 11))), [], "there is nothing to promise yet");
     assert_eq!(raft.wanted_snapshot(), Some((NodeId(2), entry_id(11, 11))));
     let before = raft.facts();
-    raft.install(entry_id(11, 11), voters(1..=3));
+    let id = raft.install(entry_id(11, 11), voters(1..=3));
+    raft.saved(id);
     raft.check(&before);
     assert_eq!(
         (raft.log().last_index(), raft.log().term_at(Index(11)), raft.membership()),
@@ -139,7 +140,8 @@ fn t57_a_node_follows_the_sender_of_a_snapshot_offer() {
 fn t58_a_snapshot_replaces_the_membership_instead_of_merging_it() {
     let mut raft = restarted(EntryId::default(), &[], 0, voters(1..=3));
     step(&mut raft, 2, offer(11, (11, 11)));
-    raft.install(entry_id(11, 11), voters(2..=4));
+    let id = raft.install(entry_id(11, 11), voters(2..=4));
+    raft.saved(id);
     assert_eq!(raft.membership(), &voters(2..=4));
 }
 

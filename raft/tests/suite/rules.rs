@@ -99,11 +99,34 @@ fn a_follower_forgets_a_leader_that_requests_a_pre_vote_for_a_later_term() {
     assert_eq!(sent_messages(&mut cluster), [(2, pre_vote_reply(2, true))]);
 }
 
+/// Returns the timeout of nodes behind slow links.
+fn slow(ticks: u32) -> raft::Timeout {
+    raft::Timeout { silence_ticks: ticks, save_ticks: ticks }
+}
+
+#[test]
+fn slow_disks_do_not_make_a_follower_wait_longer_for_a_silent_leader() {
+    let on_slow_disk = raft::Timeout { silence_ticks: 0, save_ticks: 500 };
+    let ticks = ticks_with_leader(&mut follower(3), |raft| {
+        raft.set_timeouts(on_slow_disk, [(NodeId(2), on_slow_disk)])
+    });
+    assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
+}
+
+#[test]
+fn a_node_with_a_stalled_disk_neither_stands_nor_grants_a_pre_vote() {
+    let mut cluster = Cluster::build(3, vec![(config(1, 3), start(1, &[], 0))]);
+    cluster.input(1, |raft| raft.set_disk_stalled(true));
+    cluster.input(1, Raft::campaign);
+    cluster.step(1, 2, pre_vote(2, (9, 1)));
+    assert_eq!(sent_messages(&mut cluster), [(2, pre_vote_reply(1, false))]);
+}
+
 #[test]
 fn a_followers_timeout_grows_with_a_slow_majority_but_not_with_only_a_slow_leader() {
     let waits = |majority, leader| {
         ticks_with_leader(&mut follower(3), |raft| {
-            raft.set_timeouts(majority, [(NodeId(2), leader)])
+            raft.set_timeouts(slow(majority), [(NodeId(2), slow(leader))])
         })
     };
     assert!(matches!((waits(100, 100), waits(0, 100)), (Some(100..200), Some(10..20))));
@@ -112,7 +135,8 @@ fn a_followers_timeout_grows_with_a_slow_majority_but_not_with_only_a_slow_leade
 #[test]
 fn a_leader_steps_down_only_after_the_measured_timeout_of_a_slow_follower() {
     let mut cluster = settled_leader(3, Start::default());
-    let ticks = ticks_with_leader(&mut cluster, |raft| raft.set_timeouts(0, [(NodeId(2), 70)]));
+    let ticks =
+        ticks_with_leader(&mut cluster, |raft| raft.set_timeouts(slow(0), [(NodeId(2), slow(70))]));
     assert_eq!(ticks, Some(70));
 }
 
@@ -120,7 +144,7 @@ fn a_leader_steps_down_only_after_the_measured_timeout_of_a_slow_follower() {
 fn a_leader_that_lost_its_majority_campaigns_soon_even_if_peers_are_measured_as_slow() {
     let mut cluster = settled_leader(3, Start::default());
     assert_eq!(ticks_with_leader(&mut cluster, |_| {}), Some(10));
-    cluster.input(1, |raft| raft.set_timeouts(500, []));
+    cluster.input(1, |raft| raft.set_timeouts(slow(500), []));
     for _ in 0..20 {
         cluster.tick(1, 1);
     }
@@ -131,7 +155,7 @@ fn a_leader_that_lost_its_majority_campaigns_soon_even_if_peers_are_measured_as_
 /// granted its pre-vote. Node 3 is silent.
 fn candidate_with_a_slow_supporter() -> Cluster {
     let mut cluster = Cluster::build(3, vec![(config(1, 3), start(1, &[], 0))]);
-    cluster.input(1, |raft| raft.set_timeouts(0, [(NodeId(2), 500)]));
+    cluster.input(1, |raft| raft.set_timeouts(slow(0), [(NodeId(2), slow(500))]));
     cluster.input(1, Raft::campaign);
     cluster.step(1, 2, pre_vote_reply(2, true));
     assert_eq!(cluster.raft(1).role(), RoleName::Candidate);
@@ -173,7 +197,7 @@ fn a_candidate_stops_waiting_for_a_slow_supporter_that_is_in_a_later_term() {
 #[test]
 fn a_candidates_timeout_falls_when_its_supporter_is_measured_as_fast_again() {
     let mut cluster = candidate_with_a_slow_supporter();
-    cluster.input(1, |raft| raft.set_timeouts(0, [(NodeId(2), 1)]));
+    cluster.input(1, |raft| raft.set_timeouts(slow(0), [(NodeId(2), slow(1))]));
     let ticks = ticks_until_next_attempt(&mut cluster);
     assert!(matches!(ticks, Some(10..20)), "{ticks:?}");
 }
@@ -197,6 +221,22 @@ fn the_timeout_of_a_transfer_restarts_when_the_target_is_told_to_campaign() {
     }
     assert_eq!(cluster.raft(2).role(), RoleName::Candidate, "it is saving its vote");
     assert_eq!(cluster.propose(1), Err(ProposeError::Busy));
+}
+
+#[test]
+fn a_candidate_does_not_time_out_while_its_own_vote_waits_for_the_disk() {
+    let mut cluster = Cluster::new(3);
+    cluster.hold_saves(1);
+    cluster.input(1, Raft::campaign);
+    cluster.settle();
+    let term = cluster.raft(1).term();
+    for _ in 0..100 {
+        cluster.tick(1, 1);
+        cluster.settle();
+    }
+    cluster.stop_holding(1);
+    cluster.settle();
+    assert_eq!((cluster.leader(), cluster.raft(1).term()), (Some(1), term));
 }
 
 #[test]

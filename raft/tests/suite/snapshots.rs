@@ -148,21 +148,19 @@ fn installing_a_snapshot_drops_unsent_acknowledgements_of_the_replaced_log() {
 }
 
 #[test]
-fn a_vote_still_waits_for_its_save_after_a_snapshot_is_installed() {
+fn an_unsaved_vote_is_saved_together_with_an_installed_snapshot() {
     let mut cluster = follower(&[1], 1);
     cluster.input(1, |raft| raft.leader_lost(NodeId(2)));
     cluster.input(1, |raft| raft.step(NodeId(3), vote(5, (9, 4)))); // decided, and in no save yet
     cluster.hold_saves(1);
     cluster.install_unchecked(1, snapshot((9, 4)));
-    assert_eq!(sent_messages(&mut cluster), []);
-    cluster.finish_save(1);
     assert_eq!(sent_messages(&mut cluster), [(3, vote_reply(5, true))]);
-    let saves = &cluster.member(1).saved;
+    cluster.crash(1);
+    cluster.restart(1);
     assert_eq!(
-        saves.last().map(|save| save.hard_state),
-        Some(HardState { term: Term(5), voted_for: Some(NodeId(3)) })
+        cluster.raft(1).hard_state(),
+        HardState { term: Term(5), voted_for: Some(NodeId(3)) }
     );
-    assert!(saves.last().is_some_and(|save| save.entries.is_empty()));
 }
 
 #[test]

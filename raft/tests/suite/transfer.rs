@@ -63,19 +63,11 @@ fn a_transfer_waits_until_the_voter_has_all_entries_and_they_are_committed() {
 }
 
 #[test]
-fn a_transfer_waits_until_the_leader_has_saved_all_entries() {
+fn a_transfer_does_not_wait_for_the_leaders_own_disk() {
     let mut cluster = with_leader();
     cluster.hold_saves(1);
     cluster.propose(1).expect("it leads");
     assert_eq!(transfer(&mut cluster, Some(2)), Ok(NodeId(2)));
-    cluster.settle();
-    assert_eq!(
-        cluster.commit(1),
-        cluster.raft(1).log().last_index().0,
-        "the followers are a majority"
-    );
-    assert_eq!(cluster.leader(), Some(1));
-    cluster.finish_save(1);
     cluster.settle();
     assert_eq!(cluster.leader(), Some(2));
 }

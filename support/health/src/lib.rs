@@ -13,9 +13,11 @@ const CERTIFICATE_WARNING_S: u64 = 30 * DAY_S;
 /// The duration above which a sync counts as slow. Syncs of a good disk take a few milliseconds at
 /// most.
 const SLOW_SYNC_US: u64 = 50_000;
-/// The duration above which a read from disk counts as slow. A node reads 256 KiB at a time, which
-/// takes a cloud volume about 3 ms.
-const SLOW_READ_US: u64 = 30_000;
+/// The duration above which a read from disk counts as slow. A node reads up to 2 MiB at a time,
+/// which takes a cloud volume about 17 ms.
+const SLOW_READ_US: u64 = 45_000;
+/// The time without an answer from which a disk is reported as stalled, in milliseconds.
+const STALLED_DISK_MS: u64 = 1_000;
 /// The uptime, in milliseconds, from which health checks trust a node's 99th percentile of sync
 /// durations. Earlier there are so few syncs that the slowest one determines it.
 const SYNCS_COUNT_AFTER_MS: u64 = 60_000;
@@ -293,6 +295,23 @@ const DISK_NEARLY_FULL: Rule =
     Rule { severity: Severity::Warning, summary: "its disk is nearly full", next: FREE_DISK };
 const MEMORY_NEARLY_FULL: Rule =
     Rule { severity: Severity::Warning, summary: "its memory is nearly full", next: FREE_MEMORY };
+const STALLED_DISK: Rule = Rule {
+    severity: Severity::Unfit,
+    summary: "its disk does not answer",
+    next: &[
+        "see what the kernel says about the disk: dmesg --level=err,warn",
+        "if the disk does not come back, replace the member: kvcli member replace NAME \
+         NAME=HOST:PORT",
+    ],
+};
+const AIO_REFUSED: Rule = Rule {
+    severity: Severity::Warning,
+    summary: "the kernel refuses it Linux AIO, so it answers nobody while it waits for its disk",
+    next: &[
+        "allow the system calls of @aio in its unit or container: systemctl cat kvnode@NAME",
+        "see whether other programs have used up the limit: sysctl fs.aio-nr fs.aio-max-nr",
+    ],
+};
 const SLOW_DISK: Rule = Rule {
     severity: Severity::Warning,
     summary: "its disk is slow",
@@ -462,7 +481,10 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         let names = far_peers.join(" and ");
         add(&SLOW_LINK, Some(format!("its link to {names} is slow: a round trip {takes}")));
     }
-    if SLOW_SYNC_US < *sync_us {
+    if STALLED_DISK_MS <= setup.disk.stalled_ms {
+        let seconds = setup.disk.stalled_ms / 1000;
+        add(&STALLED_DISK, Some(format!("its disk has not answered for {seconds} s")));
+    } else if SLOW_SYNC_US < *sync_us {
         add(&SLOW_DISK, Some(format!("its disk is slow: a sync {}", takes(*sync_us))));
     } else if SLOW_READ_US < details.read_us {
         add(&SLOW_DISK, Some(format!("its disk is slow: a read {}", takes(details.read_us))));
@@ -516,6 +538,9 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
     if !setup.foreign_peers.is_empty() {
         let peers = setup.foreign_peers.join(", ");
         add(&OTHER_CLUSTER, Some(format!("{}: {peers}", OTHER_CLUSTER.summary)));
+    }
+    if setup.disk.is_aio_refused {
+        add(&AIO_REFUSED, None);
     }
     if setup.copy_on_write {
         add(&COPY_ON_WRITE, None);

@@ -158,6 +158,18 @@ encoded! {
         pub details: NodeDetails as Later<NodeDetails>,
         /// The node's doubts that its log has the same entries as the cluster's.
         pub integrity: LogIntegrity as Later<LogIntegrity>,
+        /// Whether the node is held up by its disk.
+        pub disk: DiskStatus as Later<DiskStatus>,
+    }
+
+    /// The ways in which a node may be held up by its disk.
+    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+    pub struct DiskStatus {
+        /// For how many milliseconds the disk has not answered, if that is far longer than usual;
+        /// otherwise 0.
+        pub stalled_ms: u64,
+        /// Whether the kernel refuses Linux AIO, so that the node waits for every write and sync.
+        pub is_aio_refused: bool,
     }
 
     /// The reasons to doubt that a node's log has the same entries as the cluster's.
@@ -450,6 +462,7 @@ mod tests {
                     slows_writers_for: None,
                 },
                 integrity: LogIntegrity::default(),
+                disk: DiskStatus { stalled_ms: 6, is_aio_refused: true },
             },
         }
     }
@@ -483,7 +496,8 @@ mod tests {
                 00 0100 65 0100 77 01 # service, start error, warnings, lacks admin
                 0100000000000000 feffffffffffffff 0300000000000000 # details
                 01 0400000000000000 0500000000000000 01 00 00
-                00 00 00 # integrity"
+                00 00 00 # integrity
+                0600000000000000 01 # disk"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -503,7 +517,7 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {
-            let lacks_only_details = [bytes.len() - 47, bytes.len() - 3].contains(&len);
+            let lacks_only_details = [56, 12, 9].map(|rest| bytes.len() - rest).contains(&len);
             assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), lacks_only_details, "{len}");
         }
         bytes.extend_from_slice(b"and more");

@@ -617,6 +617,10 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                             unverified_after: disk_full.then_some(i[1]),
                             cut_wait_ms: formed.then_some(n[2]),
                         },
+                        disk: wire::client::status::DiskStatus {
+                            stalled_ms: n[3],
+                            is_aio_refused: voter,
+                        },
                         awaited_snapshot: voter.then_some(wire::AwaitedSnapshot {
                             received_bytes: n[0],
                             total_bytes: n[1],

@@ -6,8 +6,8 @@ use data::{Disk, DiskCall, Promised};
 
 use super::{Cluster, or_panic};
 use crate::faults::inject;
+use crate::machine::SlowSyncs;
 use crate::machine::disk::WatchedDisk;
-use crate::plan::DiskPlan;
 use crate::report::failure;
 
 /// A copy of a node's data directory, made by [`Cluster::copy_disk`].
@@ -35,17 +35,20 @@ impl Cluster {
         self.world.hosts[node].free_disk();
     }
 
-    /// Makes every further sync of a node's disk take `sync_ms`, during which the node blocks.
+    /// Makes every further sync of a node's disk take `sync_ms`.
     pub fn set_sync_ms(&mut self, node: usize, sync_ms: u64) {
-        let host = &mut self.world.hosts[node];
-        let sync_us = 1000 * sync_ms;
-        host.disk_plan = DiskPlan {
-            sync_us_min: sync_us,
-            sync_us_max: sync_us,
-            speed: host.disk_plan.speed,
-            ..DiskPlan::instant()
-        };
-        host.disk.hold_syncs(host.disk_plan.takes_time());
+        let plan = &mut self.world.hosts[node].disk_plan;
+        (plan.sync_us_min, plan.sync_us_max, plan.spike_in) = (1000 * sync_ms, 1000 * sync_ms, 0);
+    }
+
+    /// Makes the next sync of a node's disk take `stall_ms`.
+    pub fn stall_disk(&mut self, node: usize, stall_ms: u64) {
+        self.world.hosts[node].slow_syncs = SlowSyncs { remaining: 1, sync_us: 1000 * stall_ms };
+    }
+
+    /// Makes a node wait for every later request to its disk, as if the kernel refused AIO.
+    pub fn refuse_aio(&mut self, node: usize) {
+        self.world.hosts[node].disk_plan.is_blocking = true;
     }
 
     /// Gives the reads of a disk this latency from now on.
@@ -56,6 +59,11 @@ impl Cluster {
     /// Returns the bytes that were read from this disk since the beginning.
     pub fn read_bytes(&self, node: usize) -> u64 {
         self.world.hosts[node].disk.usage().of(DiskCall::Read).bytes
+    }
+
+    /// Returns the number of reads from this disk since the beginning.
+    pub fn read_count(&self, node: usize) -> u64 {
+        self.world.hosts[node].disk.usage().of(DiskCall::Read).count
     }
 
     /// Damages `blocks` blocks in every file of a node that contains `text`, beginning at that

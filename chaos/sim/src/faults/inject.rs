@@ -257,7 +257,8 @@ pub(crate) fn fire_sync_triggers(world: &mut World, node: usize, took_us: u64) {
     world.triggers.in_sync.retain(|trigger| world.now_us < trigger.until_us);
     let is_victim = |victim: &Victim| victim.node == node;
     let syncs = |victim: &&Victim| {
-        world.hosts[victim.node].syncing && world.hosts[victim.node].process.is_some()
+        let host = &world.hosts[victim.node];
+        host.disk.held() == Some(data::DiskCall::Sync) && host.process.is_some()
     };
     let is_due = |trigger: &SyncTrigger| {
         trigger.victims.iter().any(is_victim)

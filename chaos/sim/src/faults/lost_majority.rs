@@ -211,7 +211,7 @@ fn copy_of_disk(world: &World, node: usize) -> FakeDisk {
     let copy = world.hosts[node].disk.fork();
     copy.disarm();
     copy.set_space(None);
-    copy.hold_syncs(false);
+    copy.hold_requests(false);
     copy
 }
 

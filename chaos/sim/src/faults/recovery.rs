@@ -155,17 +155,16 @@ fn calm_node(world: &mut World, node: usize) {
     host.refuses_until_us = 0;
     host.slow_syncs = SlowSyncs::default();
     host.crash_loop.steps.clear();
-    host.disk_plan =
-        DiskPlan { background_sync: host.disk_plan.background_sync, ..DiskPlan::good() };
+    host.disk_plan = DiskPlan { is_blocking: host.disk_plan.is_blocking, ..DiskPlan::good() };
     host.paused_until_us = host.paused_until_us.min(world.now_us);
     let incarnation = host.incarnation;
-    let number = host.sync_number;
-    let is_syncing = host.syncing;
+    let number = host.request_number;
+    let has_request = host.has_request;
     if host.process.is_none() {
         return process::start(world, node);
     }
-    if is_syncing {
-        world.after(0, Event::SyncDone { node, incarnation, number, took_us: 0 });
+    if has_request {
+        world.after(0, Event::RequestDone { node, incarnation, number, took_us: 0 });
     }
     world.after(0, Event::Wake { node, incarnation });
 }

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use data::limits::BLOCK_LEN;
-use data::{Disk, DiskCall, DiskUsage, FakeDisk, File, Recovered, SyncStatus};
+use data::{Completion, Disk, DiskCall, DiskUsage, FakeDisk, File, Recovered, Request};
 use raft::{CoverageMarks, EntryId, HardState, Index, NodeId, Term};
 
 use crate::plan::disk_speed::DiskSpeed;
@@ -58,12 +58,14 @@ struct Durability {
     /// survived.
     crashed: bool,
     has_started: bool,
-    /// The number of blocking syncs since the last `take_plain_syncs`. The syncs of log batches do
-    /// not count.
-    plain_syncs: u32,
-    has_failed_read: bool,
+    /// The number of syncs that have blocked since the last `take_blocking_syncs`.
+    blocking_syncs: u32,
     speed: DiskSpeed,
-    /// Counters of the reads and writes so far. Syncs are timed by the process.
+    /// The duration of a sync that blocks.
+    sync_us: u64,
+    /// The time that the last request needs for its bytes.
+    transfer_us: u64,
+    /// The calls so far, and the time for which they have blocked.
     usage: DiskUsage,
     coverage: CoverageMarks,
 }
@@ -207,19 +209,21 @@ impl WatchedDisk {
         std::mem::take(&mut self.durability.borrow_mut().may_have_lost)
     }
 
-    /// Returns whether a direct read has failed since the last call.
-    pub(crate) fn take_failed_read(&self) -> bool {
-        std::mem::take(&mut self.durability.borrow_mut().has_failed_read)
+    /// Sets how long reads and writes take from now on, and syncs that block.
+    pub(crate) fn set_times(&self, speed: DiskSpeed, sync_us: u64) {
+        let durability = &mut *self.durability.borrow_mut();
+        (durability.speed, durability.sync_us) = (speed, sync_us);
+        self.disk.set_sync_us(sync_us);
     }
 
-    /// Sets how long reads and writes take from now on.
-    pub(crate) fn set_speed(&self, speed: DiskSpeed) {
-        self.durability.borrow_mut().speed = speed;
+    /// Returns the number of syncs that have blocked since the last call.
+    pub(crate) fn take_blocking_syncs(&self) -> u32 {
+        std::mem::take(&mut self.durability.borrow_mut().blocking_syncs)
     }
 
-    /// Returns the number of syncs since the last call, apart from those of log batches.
-    pub(crate) fn take_plain_syncs(&self) -> u32 {
-        std::mem::take(&mut self.durability.borrow_mut().plain_syncs)
+    /// Returns the time that the request in flight needs for its bytes.
+    pub(crate) fn transfer_us(&self) -> u64 {
+        self.durability.borrow().transfer_us
     }
 
     /// Moves the rare paths that were taken since the last call to `out`.
@@ -311,6 +315,18 @@ impl Deref for WatchedDisk {
 }
 
 impl Durability {
+    /// Counts a read or a write of `len` bytes. One that is `is_held` blocks nobody.
+    fn count(&mut self, call: DiskCall, len: usize, is_held: bool) {
+        let took_us = self.speed.time_us(call, len as u64);
+        self.transfer_us = took_us;
+        self.usage.add(call, len as u64, if is_held { 0 } else { took_us });
+    }
+
+    fn count_sync(&mut self, is_held: bool) {
+        self.blocking_syncs += u32::from(!is_held);
+        self.usage.add(DiskCall::Sync, 0, if is_held { 0 } else { self.sync_us });
+    }
+
     fn snapshot_index(&self) -> Index {
         self.snapshots
             .iter()
@@ -583,13 +599,26 @@ fn digest(bytes: &[u8]) -> u64 {
 struct WatchedFile {
     file: Box<dyn File>,
     path: Rc<str>,
+    disk: FakeDisk,
     durability: Rc<RefCell<Durability>>,
 }
 
 impl WatchedFile {
     fn count(&self, call: DiskCall, len: usize) {
-        let durability = &mut *self.durability.borrow_mut();
-        durability.usage.add(call, len as u64, durability.speed.time_us(call, len as u64));
+        self.durability.borrow_mut().count(call, len, false);
+    }
+
+    /// Adds a batch that a request has written to the model. A write may fail in the padding, when
+    /// its batch is complete.
+    fn write_requested(&self, offset: u64, parts: &[&[u8]]) {
+        let bytes = parts.concat();
+        let is_complete = |header: Header| {
+            let len = usize::try_from(header.batch_len).expect("it is in memory");
+            self.disk.has_bytes(&self.path, offset, &bytes[..len])
+        };
+        if Header::decode(&bytes).is_some_and(is_complete) {
+            self.written(offset, &bytes);
+        }
     }
 
     fn written(&self, offset: u64, bytes: &[u8]) {
@@ -613,6 +642,7 @@ impl Disk for WatchedDisk {
         Ok(Box::new(WatchedFile {
             file: self.disk.create(path)?,
             path: path.into(),
+            disk: self.disk.clone(),
             durability: self.durability.clone(),
         }))
     }
@@ -621,12 +651,28 @@ impl Disk for WatchedDisk {
         Ok(Box::new(WatchedFile {
             file: self.disk.open(path)?,
             path: path.into(),
+            disk: self.disk.clone(),
             durability: self.durability.clone(),
         }))
     }
 
-    fn sync_finished(&mut self) -> io::Result<bool> {
-        self.disk.sync_finished()
+    fn start_sync_dir(&mut self, dir: &str) {
+        self.disk.start_sync_dir(dir);
+        let durability = &mut *self.durability.borrow_mut();
+        durability.transfer_us = 0;
+        durability.count_sync(self.disk.is_held());
+    }
+
+    fn has_request(&self) -> bool {
+        self.disk.has_request()
+    }
+
+    fn poll(&mut self) -> Option<Completion> {
+        self.disk.poll()
+    }
+
+    fn wait(&mut self) -> Completion {
+        self.disk.wait()
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -650,12 +696,8 @@ impl Disk for WatchedDisk {
     }
 
     fn sync_dir(&mut self, dir: &str) -> io::Result<()> {
-        self.durability.borrow_mut().plain_syncs += 1;
+        self.durability.borrow_mut().count_sync(false);
         self.disk.sync_dir(dir)
-    }
-
-    fn last_sync_us(&self) -> u64 {
-        self.disk.last_sync_us()
     }
 
     fn usage(&self) -> DiskUsage {
@@ -675,31 +717,7 @@ impl File for WatchedFile {
 
     fn read_direct(&self, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.count(DiskCall::Read, buf.len());
-        let read = self.file.read_direct(offset, buf);
-        self.durability.borrow_mut().has_failed_read |= read.is_err();
-        read
-    }
-
-    /// Writes whole blocks, as a real disk does.
-    fn write_tail(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let mut bytes = parts.concat();
-        let len = bytes.len();
-        let end = offset + bytes.len() as u64;
-        bytes.extend_from_slice(
-            &[0; BLOCK_LEN][..usize::try_from(end.next_multiple_of(BLOCK_LEN as u64) - end)
-                .expect("less than a block")],
-        );
-        self.count(DiskCall::Write, bytes.len());
-        let outcome = self.file.write_at(offset, &bytes);
-        // A write may fail in the padding, when its batch is complete.
-        let is_complete = |header: Header| {
-            let mut found = vec![0; usize::try_from(header.batch_len).expect("it is in memory")];
-            self.file.read_at(offset, &mut found).is_ok() && bytes.starts_with(&found)
-        };
-        if outcome.is_ok() || Header::decode(&bytes[..len]).is_some_and(is_complete) {
-            self.written(offset, &bytes[..len]);
-        }
-        outcome
+        self.file.read_direct(offset, buf)
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -707,10 +725,16 @@ impl File for WatchedFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.count(DiskCall::Write, bytes.len());
+        // The page cache takes the short end of a file at once.
+        self.durability.borrow_mut().count(DiskCall::Write, bytes.len(), bytes.len() < BLOCK_LEN);
         self.file.write_at(offset, bytes)?;
         self.written(offset, bytes);
         Ok(())
+    }
+
+    /// Reserves space without writing, so it takes no time.
+    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        self.file.allocate(from, to)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -718,12 +742,29 @@ impl File for WatchedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.durability.borrow_mut().plain_syncs += 1;
+        self.durability.borrow_mut().count_sync(false);
         self.file.sync()
     }
 
-    fn start_sync(&self) -> io::Result<SyncStatus> {
-        self.file.start_sync()
+    fn start(&self, request: Request<'_>) {
+        self.file.start(request);
+        let is_held = self.disk.is_held();
+        let durability = || self.durability.borrow_mut();
+        match request {
+            Request::Write { offset, parts, is_synced } => {
+                let len = parts.iter().map(|part| part.len()).sum::<usize>();
+                durability().count(DiskCall::Write, len.next_multiple_of(BLOCK_LEN), is_held);
+                if is_synced {
+                    durability().count_sync(is_held);
+                    self.write_requested(offset, parts);
+                }
+            }
+            Request::Sync => {
+                durability().transfer_us = 0;
+                durability().count_sync(is_held);
+            }
+            Request::Read { len, .. } => durability().count(DiskCall::Read, len, is_held),
+        }
     }
 }
 

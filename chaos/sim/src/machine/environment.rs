@@ -30,9 +30,8 @@ pub(crate) enum TurnKind<'a> {
     Input(Source, &'a mut dyn FnMut(&mut Process)),
     /// A tick or a deadline is due, or a pause has ended.
     Timer,
-    /// The sync on which the node blocked has returned. The node continues where it was, so no tick
-    /// is counted.
-    AfterSync,
+    /// The node goes on with the clients' part of a turn, so no tick is counted.
+    Continued,
 }
 
 /// The simulated environment of a node during one event loop turn.
@@ -101,7 +100,7 @@ impl Environment for Simulated<'_, '_> {
     }
 
     fn take_ticks(&mut self) -> u32 {
-        if matches!(self.kind, TurnKind::AfterSync) {
+        if matches!(self.kind, TurnKind::Continued) {
             return 0;
         }
         let ticks = self.clock.take_ticks(self.now_us);
@@ -126,10 +125,6 @@ impl Environment for Simulated<'_, '_> {
     fn read_clients(&mut self) -> Result<(), NodeError> {
         self.read(Source::Client);
         Ok(())
-    }
-
-    fn has_work(&mut self) -> bool {
-        self.process.has_work() || self.disk.sync_is_finished()
     }
 
     fn drive(&mut self) -> Result<(), NodeError> {

@@ -1,8 +1,9 @@
-//! The messages of one turn of a node. If the node waits for a sync, messages that are sent after
-//! it leave that much later.
+//! The messages of one turn of a node. If its disk blocks it, the messages that it sends after that
+//! leave that much later.
 
 use std::rc::Rc;
 
+use data::Disk;
 use node::{Applied, ClientId, Outbox, State};
 use raft::{Index, Message, NodeId, Term};
 use wire::Purpose;
@@ -53,18 +54,17 @@ pub(crate) struct Outgoing<'a> {
     ledger: &'a mut Ledger,
     /// The buffer in which frames are encoded.
     bytes: &'a mut Vec<u8>,
+    /// The time for which the disk had blocked before this turn.
+    blocked_us: u64,
     done: Done,
 }
 
 /// All messages that a node has sent in one iteration of its event loop.
 #[derive(Default)]
 pub(crate) struct Done {
-    /// The messages that the node sent before it began to write and sync its log, in this iteration
-    /// of its event loop.
-    pub(crate) before_save: Sent,
-    /// The messages that the node sent after it began to write and sync its log, or `None` if it
-    /// saved nothing in this iteration of its event loop.
-    pub(crate) after_save: Option<Sent>,
+    pub(crate) at_once: Sent,
+    /// The messages that the node sent after a call to its disk had blocked it.
+    pub(crate) delayed: Option<Sent>,
 }
 
 impl<'a> Outgoing<'a> {
@@ -74,7 +74,14 @@ impl<'a> Outgoing<'a> {
         ledger: &'a mut Ledger,
         bytes: &'a mut Vec<u8>,
     ) -> Outgoing<'a> {
-        Outgoing { node, disk, ledger, bytes, done: Done::default() }
+        Outgoing {
+            node,
+            disk,
+            ledger,
+            bytes,
+            blocked_us: disk.usage().took_us(),
+            done: Done::default(),
+        }
     }
 
     pub(crate) fn finish(self) -> Done {
@@ -82,7 +89,10 @@ impl<'a> Outgoing<'a> {
     }
 
     fn now(&mut self) -> &mut Sent {
-        self.done.after_save.as_mut().unwrap_or(&mut self.done.before_save)
+        match self.blocked_us < self.disk.usage().took_us() {
+            true => self.done.delayed.get_or_insert_default(),
+            false => &mut self.done.at_once,
+        }
     }
 }
 
@@ -141,9 +151,7 @@ impl Outbox for Outgoing<'_> {
         });
     }
 
-    fn flush(&mut self) {
-        self.done.after_save.get_or_insert_default();
-    }
+    fn flush(&mut self) {}
 
     fn reply(&mut self, client: ClientId, request_id: u64, reply: &Reply) {
         self.now().replies.push((client, request_id, reply.clone()));

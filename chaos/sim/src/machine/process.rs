@@ -38,9 +38,8 @@ pub(crate) const NEVER_US: u64 = u64::MAX / 2;
 const TURN_US: u64 = 500;
 /// The simulated processor speed: the units of `node::work` that a node does per microsecond.
 const WORK_PER_US: usize = 1_000;
-/// The most disk reads that one event loop turn may make. A turn may read its disk once to apply
-/// entries, and once for work in the background.
-const TURN_READS_MAX: u64 = 2;
+/// The least time that a request to a disk takes, if the disk takes time at all.
+const REQUEST_US_MIN: u64 = 50;
 
 /// Starts a process on a machine, unless the machine is lost.
 pub(crate) fn start(world: &mut World, node: usize) {
@@ -66,12 +65,12 @@ pub(crate) fn start(world: &mut World, node: usize) {
     host.paused_until_us = 0;
     host.planned_death = None;
     host.tick_postponed = false;
-    host.syncing = false;
+    host.has_request = false;
     host.overtaken = false;
     host.inputs = 0;
-    host.after_sync = None;
+    host.delayed = None;
     host.turn_at_us = None;
-    host.disk.hold_syncs(host.disk_plan.takes_time());
+    host.disk.hold_requests(false); // a start waits for its disk
     if let Some(steps) = host.crash_loop.steps.pop_front() {
         host.disk.stop_after(steps);
         host.planned_death =
@@ -202,7 +201,7 @@ pub(crate) fn kill(world: &mut World, node: usize, death: Death, down_us: Option
     let host = &mut world.hosts[node];
     host.has_no_power = death == Death::Power;
     host.inbox.clear();
-    host.after_sync = None;
+    host.delayed = None;
     let incarnation = host.incarnation;
     world.trace.record_state(
         world.now_us,
@@ -237,7 +236,6 @@ pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u6
         return;
     };
     let is_over = !is_paused
-        && !host.syncing
         && match running.advance_stop(BTreeSet::new(), false) {
             StopStatus::Repairing
             | StopStatus::HandingOver
@@ -296,12 +294,14 @@ pub(crate) fn wake(world: &mut World, node: usize, incarnation: u64) {
         return; // the pause was extended: another event will end it
     }
     let is_away = |world: &World| is_paused(world, node) || world.hosts[node].process.is_none();
-    sync_returned(world, node);
+    if let Some(delayed) = world.hosts[node].delayed.take() {
+        peers::send_all(world, node, delayed);
+    }
     if !is_away(world) && world.hosts[node].clients_are_next {
         read_inbox(world, node, Source::Client);
     }
     if is_away(world) {
-        return; // the next save has begun, or the process has ended
+        return; // it is busy again, or has ended
     }
     read_inbox(world, node, Source::Peer);
     if !is_away(world) {
@@ -314,7 +314,7 @@ pub(crate) fn wake(world: &mut World, node: usize, incarnation: u64) {
 }
 
 /// Handles the waiting events of peers or of clients in one turn. The two alternate as in the real
-/// loop, also if a sync follows each.
+/// loop, also if each keeps the process busy.
 fn read_inbox(world: &mut World, node: usize, source: Source) {
     let host = &mut world.hosts[node];
     let of_clients = source == Source::Client;
@@ -332,7 +332,7 @@ fn read_inbox(world: &mut World, node: usize, source: Source) {
         world.handle(event);
     }
     world.waking = None;
-    turn(world, node, if of_clients { TurnKind::AfterSync } else { TurnKind::Timer });
+    turn(world, node, if of_clients { TurnKind::Continued } else { TurnKind::Timer });
 }
 
 pub(crate) fn tick(world: &mut World, node: usize, incarnation: u64) {
@@ -437,7 +437,7 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
         disk.stop_behind_rename(steps);
     }
     if host.paused_until_us > now_us {
-        // The process has begun to wait for its disk at this same instant.
+        // The process has become busy at this same instant.
         if let TurnKind::Input(_, input) = kind {
             host.inputs += 1;
             input(running);
@@ -450,20 +450,18 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     };
     let had_inputs = std::mem::take(&mut host.inputs) > 0;
     world.report.batches += u64::from(had_inputs);
-    // The sync of a save ends with an event. On a slow disk the others count as work of the turn.
-    let sync_us = if host.slow_syncs.remaining > 0 {
-        host.slow_syncs.sync_us
-    } else {
-        host.disk_plan.sync_us_min
-    };
-    let sync_us = if sync_us < TURN_US { 0 } else { sync_us };
-    if !disk.sync_is_finished() {
-        disk.set_sync_us(sync_us);
-    }
-    disk.take_plain_syncs();
-    disk.set_speed(host.disk_plan.speed);
-    let usage_before = disk.usage();
+    // Calls that block count as work of the turn. Other requests end with an event.
     let is_start = matches!(kind, TurnKind::Start);
+    let sync_us = match (host.slow_syncs.remaining, host.disk_plan.is_blocking) {
+        (1.., _) => host.slow_syncs.sync_us,
+        (0, true) => host.disk_plan.sync_us(&mut host.disk_rng),
+        (0, false) => host.disk_plan.sync_us_min,
+    };
+    disk.set_times(host.disk_plan.speed, sync_us);
+    disk.hold_requests(host.disk_plan.holds_requests());
+    disk.take_blocking_syncs();
+    let waits_before = disk.waits();
+    let usage_before = disk.usage();
     let work_before = running.work_done();
     let applied_before = ledger.last_index();
     let outgoing = Outgoing::new(identity.node, disk, ledger, &mut world.sent);
@@ -486,25 +484,23 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     let sent = outgoing.finish();
     let turn_at_us =
         running.next_turn_us().map(|due_us| clock.true_us(due_us).max(now_us + TURN_US));
-    let syncs = disk.take_plain_syncs();
+    let syncs = disk.take_blocking_syncs();
     host.slow_syncs.remaining = host.slow_syncs.remaining.saturating_sub(syncs);
-    let reads = disk.usage().of(DiskCall::Read).since(usage_before.of(DiskCall::Read));
-    // A failed read is repeated block by block, and a start applies the whole log.
-    let may_read_much = disk.take_failed_read() || is_start;
+    let disk_us = disk.usage().took_us() - usage_before.took_us();
+    // A start applies the whole log, and a repair is rare.
+    let may_wait = is_start || host.damage.is_some() || !host.disk_plan.holds_requests();
     must!(
-        may_read_much || reads.count <= TURN_READS_MAX,
-        "a turn must not wait for many reads",
-        "n{} has made {} reads of {} bytes in all",
+        may_wait || disk_us == 0 && syncs == 0 && disk.waits() == waits_before,
+        "a running node must not wait for its disk",
+        "n{} has waited for {} requests, {syncs} syncs, and {disk_us} us of other calls",
         node + 1,
-        reads.count,
-        reads.bytes
+        disk.waits() - waits_before
     );
-    let disk_us = u64::from(syncs) * sync_us + disk.usage().took_us() - usage_before.took_us();
     let work_us = disk_us + ((running.work_done() - work_before) / WORK_PER_US) as u64;
     let may_have_lost = disk.take_may_have_lost();
     world.report.truncations += truncations;
     world.report.leader_changes = world.checker.leader_changes;
-    host.overtaken |= truncations > 0 && host.syncing;
+    host.overtaken |= truncations > 0 && host.has_request;
     let events = running.take_events();
     let newest = running.store().snapshot().map(|newest| newest.meta.last);
     if may_have_lost {
@@ -549,25 +545,20 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     if let Some(running) = &world.hosts[node].process {
         world.trace.record_node(now_us, node, running);
     }
-    if sent.before_save.requests_read_index
-        || sent.after_save.as_ref().is_some_and(|after_save| after_save.requests_read_index)
-    {
+    if sent.delayed.iter().chain([&sent.at_once]).any(|sent| sent.requests_read_index) {
         inject::fire_read_triggers(world, node);
     }
-    peers::send_all(world, node, sent.before_save);
+    peers::send_all(world, node, sent.at_once);
     let host = &mut world.hosts[node];
-    if driven.is_ok() && host.disk.sync_is_held() && !host.syncing {
-        sync_begins(world, node);
+    if driven.is_ok() && host.disk.is_held() && !host.has_request {
+        request_begins(world, node);
         if truncations > 0 {
             inject::fire_truncation_triggers(world, node);
         }
     }
-    let after_save = sent.after_save.unwrap_or_default();
-    let host = &mut world.hosts[node];
-    if host.syncing && !host.disk_plan.background_sync {
-        host.after_sync.get_or_insert(after_save);
-    } else {
-        peers::send_all(world, node, after_save);
+    match sent.delayed {
+        Some(delayed) if driven.is_err() => peers::send_all(world, node, delayed),
+        delayed => world.hosts[node].delayed = delayed,
     }
     if let Err(error) = driven {
         exit_with_error(world, node, &error);
@@ -586,35 +577,30 @@ fn worked(world: &mut World, node: usize, work_us: u64) {
     world.after(for_us, Event::Wake { node, incarnation });
 }
 
-/// Draws the duration of a sync, and schedules its end.
-fn sync_begins(world: &mut World, node: usize) {
+/// Draws the duration of the request in flight, and schedules its end.
+fn request_begins(world: &mut World, node: usize) {
     let host = &mut world.hosts[node];
-    host.syncing = true;
-    host.sync_number += 1;
+    host.has_request = true;
+    host.request_number += 1;
     let incarnation = host.incarnation;
-    let number = host.sync_number;
-    let took_us = if host.slow_syncs.remaining > 0 {
+    let number = host.request_number;
+    let is_sync = host.disk.held() == Some(DiskCall::Sync);
+    let latency_us = if !is_sync {
+        REQUEST_US_MIN
+    } else if host.slow_syncs.remaining > 0 {
         host.slow_syncs.remaining -= 1;
         host.slow_syncs.sync_us
     } else {
         host.disk_plan.sync_us(&mut host.disk_rng)
     };
-    let background_sync = host.disk_plan.background_sync;
-    world.after(took_us, Event::SyncDone { node, incarnation, number, took_us });
-    inject::fire_sync_triggers(world, node, took_us);
-    if background_sync {
-        return;
+    let took_us = latency_us + host.disk.transfer_us();
+    world.after(took_us, Event::RequestDone { node, incarnation, number, took_us });
+    if is_sync {
+        inject::fire_sync_triggers(world, node, took_us);
     }
-    // The process handles no event until the sync has returned and the messages that waited for it
-    // are sent.
-    record!(world, "n{} waits {took_us} us for an fsync", node + 1);
-    let host = &mut world.hosts[node];
-    host.paused_until_us = host.paused_until_us.max(world.now_us + took_us + 1);
-    let for_us = host.paused_until_us - world.now_us;
-    world.after(for_us, Event::Wake { node, incarnation });
 }
 
-pub(crate) fn sync_done(
+pub(crate) fn request_done(
     world: &mut World,
     node: usize,
     incarnation: u64,
@@ -622,36 +608,18 @@ pub(crate) fn sync_done(
     took_us: u64,
 ) {
     let host = &mut world.hosts[node];
-    if host.incarnation != incarnation || !host.syncing || host.sync_number != number {
+    if host.incarnation != incarnation || !host.has_request || host.request_number != number {
         return;
     }
-    record!(world, "n{} has synced, after {took_us} us", node + 1);
+    record!(world, "the disk of n{} completes a request after {took_us} us", node + 1);
     let host = &mut world.hosts[node];
-    host.syncing = false;
+    host.has_request = false;
     world.report.overtaken_saves += u64::from(std::mem::take(&mut host.overtaken));
     let is_slow = took_us > world.plan.ticks.election_us();
     world.report.slow_syncs += u64::from(is_slow);
     world.report.effects[Effect::SlowSync] += u64::from(is_slow);
-    host.disk.set_sync_us(took_us);
-    host.disk.finish_sync();
-    if host.after_sync.is_none() {
-        turn(world, node, TurnKind::Timer);
-    } else if host.paused_until_us <= world.now_us + 1 {
-        sync_returned(world, node);
-    }
-    // Otherwise the process is paused as well, and continues at the end of the pause.
-}
-
-/// Lets a process continue after the sync on which it blocked, before it reads new events or counts
-/// the ticks that have passed.
-fn sync_returned(world: &mut World, node: usize) {
-    let host = &mut world.hosts[node];
-    let Some(after_save) = host.after_sync.take_if(|_| !host.syncing) else { return };
-    let paused_until_us = std::mem::take(&mut host.paused_until_us);
-    peers::send_all(world, node, after_save);
-    turn(world, node, TurnKind::AfterSync);
-    let host = &mut world.hosts[node];
-    host.paused_until_us = host.paused_until_us.max(paused_until_us);
+    host.disk.finish_request_after(took_us);
+    turn(world, node, TurnKind::Timer); // a paused process gets its turn when it wakes
 }
 
 /// Ends a process whose event loop turn returned `error`, and fails the run if nothing explains the

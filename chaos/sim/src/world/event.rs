@@ -82,7 +82,8 @@ pub(crate) enum Event {
         node: usize,
         peer: usize,
     },
-    SyncDone {
+    /// A disk completes its request.
+    RequestDone {
         node: usize,
         incarnation: u64,
         number: u64,

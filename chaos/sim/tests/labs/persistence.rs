@@ -134,7 +134,7 @@ fn r_c4_entries_of_older_terms_are_not_committed_by_counting_replicas_while_lead
         let mut values = Values(0);
         cluster.agree(&values.next(), 1);
         let mut crashes = 0;
-        for round in 0..2000 {
+        for round in 0..3000 {
             // The labs make 1,000 rounds. With some seeds, few of them find a leader.
             if round >= 1000 && crashes > 50 {
                 break;

@@ -6,9 +6,9 @@ use crate::under_seeds;
 
 /// The number of commands between two snapshots in the Raft course labs. Our nodes take snapshots
 /// by log size instead, which amounts to eight of these commands, or about twelve with the entries
-/// kept for slow followers.
+/// kept for slow followers. A burst of sixteen more then still fits into the labs' limit.
 const COMMANDS_PER_SNAPSHOT: u64 = 10;
-const SNAPSHOT_AT_LOG_BYTES: u64 = 600;
+const SNAPSHOT_AT_LOG_BYTES: u64 = 560;
 const LOG_BYTES_MAX: u64 = 2000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

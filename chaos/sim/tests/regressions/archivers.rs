@@ -207,8 +207,6 @@ fn an_archiver_catches_up_beside_writes_although_disk_reads_are_slow() {
     catch_up_beside_writes(50, 10, 16_000);
 }
 
-/// A leader reads its disk at full speed for a lagging follower only while no client is active, so
-/// an archiver must not count as an active client.
 #[test]
 fn an_archiver_does_not_slow_the_catch_up_of_a_follower_in_an_idle_cluster() {
     let mut archived = Archived::new();
@@ -234,8 +232,11 @@ fn an_entry_that_is_damaged_on_one_node_is_read_from_another() {
     cluster.done(clerk, Op::put(b"k", VALUE).into());
     cluster.run_for_ms(100);
     cluster.damage(leader, VALUE, Rot::FlippedBit, 1);
-    let Reply::Log(page) = cluster.done(clerk, log_after(before)) else { panic!("no page") };
-    assert!(page.entries.windows(VALUE.len()).any(|bytes| bytes == VALUE));
+    // Each node first replies without entries, and then reads them from its disk.
+    assert!((0..4).any(|_| {
+        let Reply::Log(page) = cluster.done(clerk, log_after(before)) else { panic!("no page") };
+        page.entries.windows(VALUE.len()).any(|bytes| bytes == VALUE)
+    }));
     // The leader was asked first, and has noticed the damage.
     assert!(cluster.run_until(5_000, |cluster| cluster.status(leader).setup.repairs == 1));
 }

@@ -61,14 +61,15 @@ fn a_leader_with_a_full_disk_is_replaced_by_a_node_with_free_space() {
 }
 
 #[test]
-fn a_leader_that_cannot_save_a_write_steps_down_and_its_reads_are_answered() {
+fn a_leader_that_cannot_save_a_write_commits_it_with_its_followers_and_steps_down() {
     let mut cluster = cluster();
     let leader = cluster.one_leader();
     cluster.fill_disk(leader);
     let write = write_large(&mut cluster, leader);
     let read = cluster.request(leader, get());
-    assert_eq!(reply_within(&mut cluster, 3_000, write), Some(Reply::LeadershipLost));
+    assert!(matches!(reply_within(&mut cluster, 3_000, write), Some(Reply::Written(_))));
     assert!(reply_within(&mut cluster, 3_000, read).is_some());
+    cluster.run_until(3_000, |cluster| !cluster.leads(leader));
     assert_ne!(cluster.one_leader(), leader);
     cluster.agree(b"x", 2);
 }

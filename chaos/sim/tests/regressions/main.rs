@@ -15,6 +15,7 @@ mod lists; // long lists beside writers
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
 mod snapshots; // interrupted transfers, and logs that grow too long
+mod stalls; // disks that do not answer
 mod succession; // members that avoid leading
 mod timeouts; // slow disks and links, and slow leaders
 mod troubles; // what one member in trouble costs the clients

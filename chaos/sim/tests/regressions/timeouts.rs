@@ -46,7 +46,7 @@ fn election_timeouts_rise_while_all_nodes_are_slow_and_fall_afterwards() {
                 slow(&mut cluster, node, 400);
             }
             write_for_ms(&mut cluster, 15_000);
-            assert!(cluster.report().leader_changes <= 2, "one election when the trouble begins");
+            assert!(cluster.report().leader_changes <= 2, "slow links cost one election");
             assert!(
                 (1_900..3_000).contains(&timeout_ms(&cluster, 0)),
                 "{}",
@@ -158,9 +158,21 @@ fn a_past_slow_sync_of_a_follower_does_not_delay_the_replacement_of_a_hanging_le
     cluster.set_sync_ms(follower, 2_000);
     cluster.write(leader, &PUT);
     cluster.run_for_ms(100);
-    assert!(cluster.is_blocked(follower));
     cluster.set_sync_ms(follower, 1);
     cluster.run_for_ms(2_500);
+    assert_fast_failover(&mut cluster);
+}
+
+#[test]
+fn a_hanging_leader_is_replaced_quickly_as_soon_as_all_disks_have_recovered() {
+    let mut cluster = cluster();
+    for sync_ms in [1_500, 1] {
+        for node in 0..3 {
+            cluster.set_sync_ms(node, sync_ms);
+        }
+        write_for_ms(&mut cluster, 10 * sync_ms);
+        cluster.run_for_ms(3_000);
+    }
     assert_fast_failover(&mut cluster);
 }
 
@@ -250,9 +262,9 @@ fn leadership_moves_ever_more_rarely_if_every_leader_becomes_slow() {
 }
 
 /// The leader's disk becomes slow during a write, and the followers' disks do so shortly before
-/// their election timeouts. The term must rise only once.
+/// their election timeouts.
 #[test]
-fn staggered_disk_slowdown_causes_only_one_election() {
+fn staggered_disk_slowdown_causes_no_election() {
     for later_ms in [250, 280] {
         let mut cluster = cluster();
         let leader = cluster.one_leader();
@@ -264,7 +276,7 @@ fn staggered_disk_slowdown_causes_only_one_election() {
             cluster.set_sync_ms(node, 1_000);
         }
         write_for_ms(&mut cluster, 30_000);
-        assert_eq!(cluster.term(leader), term.map(raft::Term::next));
+        assert_eq!(cluster.term(leader), term);
     }
 }
 

@@ -83,8 +83,8 @@ impl Row {
             _ if self.event == Event::Restart => Some(300),
             Trouble::Down | Trouble::Paused | Trouble::NoName => None,
             // The upload takes six syncs, because it needs a new segment of the log. Three more are
-            // for the vote, two for entries, and two for other files.
-            Trouble::SlowDisk => Some(13 * SLOW_SYNC_MS),
+            // for the vote, two for entries, and three for other files.
+            Trouble::SlowDisk => Some(14 * SLOW_SYNC_MS),
             Trouble::ThinLink => Some(UPLOAD_LEN as u64 / THIN_LINK_BYTES_PER_MS + 500),
             Trouble::CatchingUp => Some(600),
         }
@@ -327,7 +327,7 @@ fn a_member_whose_name_does_not_resolve_is_dialled_at_its_last_address() {
 }
 
 #[test]
-fn slow_disk_reads_for_catch_up_are_throttled_and_reported() {
+fn slow_disk_reads_for_catch_up_leave_half_of_the_time_to_writers_and_are_reported() {
     let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
     let leader = cluster.one_leader();
     let absent = (leader + 1) % 3;
@@ -335,16 +335,12 @@ fn slow_disk_reads_for_catch_up_are_throttled_and_reported() {
     longest_gap_ms(&mut cluster, 10_000);
     cluster.set_read_ms(leader, 100);
     cluster.start(absent);
-    let read_before = cluster.read_bytes(leader);
-    for _ in 0..100 {
-        cluster.request(leader, crate::get());
-        cluster.run_for_ms(50);
-    }
-    let read_count = (cluster.read_bytes(leader) - read_before) >> 18;
-    assert!(read_count < 20, "{read_count} reads in 5 s");
-    assert!(health_findings(&cluster, leader).starts_with("its disk is slow: a read takes 10"));
+    let reads_before = cluster.read_count(leader);
+    longest_gap_ms(&mut cluster, 1_400);
+    let read_count = cluster.read_count(leader) - reads_before;
+    assert!((5..=8).contains(&read_count), "{read_count} reads of 100 ms in 1.4 s");
+    assert!(health_findings(&cluster, leader).starts_with("its disk is slow: a read takes 1"));
     assert_eq!(health_findings(&cluster, (leader + 2) % 3), "");
-    // Without clients, the rest is read at full speed.
     let last = cluster.status(leader).commit_index;
     assert!(cluster.run_until(8_000, |cluster| cluster.nodes_past(last) == 3));
 }

@@ -207,7 +207,7 @@ impl SnapshotHandler<'_> {
                 self.events.push(Event::TooSlow { peer: *peer });
                 return false;
             }
-            let timeout_us = u64::from(raft.peer_timeout_ticks(*peer)) * tick_us;
+            let timeout_us = u64::from(raft.peer_timeout(*peer).save_ticks) * tick_us;
             // While nobody leads, this node may be elected again.
             (progress.is_some() || raft.leader().is_none())
                 && !catch_up.is_stalled(now_us, timeout_us)

@@ -1,13 +1,13 @@
 //! Receives a snapshot when this node's log ends before the leader's begins.
 //!
 //! Raft names the offered snapshot. This node requests it chunk by chunk. Each chunk is written,
-//! flushed, checked and loaded into a new state, while the old state answers stale reads. After the
-//! last one the file gets its name, one synced batch makes the log start after the snapshot, and
-//! only then raft is told and the new state replaces the old one. An interrupted transfer continues
-//! from any leader that offers the same snapshot.
+//! checked and loaded into a new state, while the old state answers stale reads. Once the file is
+//! synced, the new state replaces the old one. The file gets its name, one synced batch makes the
+//! log start after the snapshot, and only then raft acknowledges it. An interrupted transfer
+//! continues from any leader that offers the same snapshot.
 
-use data::StoreError;
-use raft::HardState;
+use data::{SaveStatus, StoreError, Unfinished};
+use raft::SaveId;
 use wire::AwaitedSnapshot;
 use wire::peer::PeerFrame;
 
@@ -20,10 +20,22 @@ use crate::replica::snapshots::incoming::{IncomingSnapshot, SnapshotError};
 use crate::state::State;
 
 impl SnapshotPolicy<'_> {
-    /// How long the peer that offers a snapshot may take to answer. `None`: there is no offer.
+    /// How long the peer that offers a snapshot may take to answer. `None`: there is no offer, or
+    /// the disk must first take the chunks that have arrived.
     pub(crate) fn fetch_timeout_us(&self) -> Option<u64> {
         let (from, _) = self.raft.wanted_snapshot()?;
-        Some(u64::from(self.raft.peer_timeout_ticks(from)) * self.config.tick_us)
+        let timeout_us = u64::from(self.raft.peer_timeout(from).save_ticks) * self.config.tick_us;
+        (!self.is_buffer_full(Unfinished::Incoming)).then_some(timeout_us)
+    }
+
+    /// Whether the snapshot that is being received may need a write or sync.
+    pub(crate) fn must_write_incoming(&self) -> bool {
+        self.snapshots.receiver.is_complete() || 0 < self.unwritten_writes(Unfinished::Incoming)
+    }
+
+    /// Whether a full disk has aborted the snapshot that is being received.
+    pub(crate) fn has_lost_incoming(&self) -> bool {
+        self.snapshots.receiver.incoming.is_some() && self.store.incoming_len().is_none()
     }
 
     pub(crate) fn awaited_snapshot(&self) -> Option<AwaitedSnapshot> {
@@ -48,6 +60,9 @@ impl SnapshotHandler<'_> {
     /// arrived.
     pub(crate) fn advance_transfer(&mut self) -> Result<(), NodeError> {
         let now_us = self.clock.now_us;
+        if self.policy().has_lost_incoming() {
+            self.transfer_lacked_space()?;
+        }
         let wanted = self.raft.wanted_snapshot();
         // A leader offers the same snapshot for as long as it has the entries after it.
         if let Some(incoming) = &self.snapshots.receiver.incoming
@@ -124,10 +139,7 @@ impl SnapshotHandler<'_> {
 
     fn take_chunk(&mut self, chunk: &[u8]) -> Result<(), NodeError> {
         let Some(incoming) = &mut self.snapshots.receiver.incoming else { return Ok(()) };
-        self.store.write_incoming(chunk)?;
-        if self.store.incoming_len().is_none() {
-            return Ok(self.transfer_lacked_space()?);
-        }
+        self.store.write_incoming(chunk);
         if incoming.unanswered > 0 && incoming.received > 0 {
             self.coverage.mark("an interrupted snapshot transfer is resumed");
         }
@@ -137,7 +149,12 @@ impl SnapshotHandler<'_> {
         incoming.unanswered = 0;
         self.snapshots.receiver.damaged = None; // the sender has been told
         match incoming.check(chunk) {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                if incoming.complete.is_some() {
+                    self.store.end_snapshot(Unfinished::Incoming);
+                }
+                Ok(())
+            }
             // The level has risen since the greeting. Another transfer would not help.
             Err(SnapshotError::Content(SnapshotContentError::TooOld(error))) => Err(error.into()),
             Err(unusable) => {
@@ -155,12 +172,15 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Installs a received snapshot: first its file, then the log, then raft and the state. No save
-    /// may come between these, so the batch that restarts the log takes the place of one.
+    /// Installs a received snapshot in the store, in raft and as the state. That takes the place of
+    /// a save.
     ///
-    /// Call it only if `can_install` holds. Returns the event to log, or `None` if the disk is
-    /// full.
-    pub(crate) fn install(&mut self, state: &mut State) -> Result<Option<Event>, StoreError> {
+    /// Call it only if `can_install` holds. Returns the event to log, and the id of that save if it
+    /// is durable already. Returns `None` if the disk is full.
+    pub(crate) fn install(
+        &mut self,
+        state: &mut State,
+    ) -> Result<Option<(Event, Option<SaveId>)>, StoreError> {
         if self.store.finish_incoming()?.is_none() {
             return self.transfer_lacked_space().map(|()| None);
         }
@@ -171,14 +191,12 @@ impl SnapshotHandler<'_> {
             return Ok(None);
         };
         self.abort_snapshot(state)?;
-        self.store.install(
-            last,
-            HardState { term: self.raft.term(), voted_for: self.raft.voted_for() },
-        )?;
         self.snapshots.catch_ups.clear(); // from a time when this node led
-        self.raft.install(last, installed.members.membership());
+        let id = self.raft.install(last, installed.members.membership());
+        let status = self.store.install(id, last, self.raft.hard_state())?;
         state.replace(installed, self.config.bounds);
-        Ok(Some(Event::Installed { from, last, bytes: received }))
+        let event = Event::Installed { from, last, bytes: received };
+        Ok(Some((event, (status == SaveStatus::Synced).then_some(id))))
     }
 
     fn transfer_lacked_space(&mut self) -> Result<(), StoreError> {
@@ -190,7 +208,7 @@ impl SnapshotHandler<'_> {
     fn abort_transfer(&mut self) -> Result<(), StoreError> {
         self.snapshots.receiver.incoming = None;
         self.snapshots.receiver.chunk = None;
-        self.store.abort_incoming()
+        self.store.abort_snapshot(Unfinished::Incoming)
     }
 }
 

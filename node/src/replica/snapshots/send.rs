@@ -6,14 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use data::StoreError;
+use data::{SnapshotPart, StoreError};
 use raft::{EntryId, NodeId};
 use wire::PeerFrame;
 
 use super::SnapshotHandler;
 use super::take::exceeds_history;
 use crate::limits::{
-    CHUNK_QUEUED_US_MAX, CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US, SNAPSHOT_WINDOW_CHUNKS_MAX,
+    CHUNK_QUEUED_US_MAX, CHUNKS_PER_READ, CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US,
+    SNAPSHOT_WINDOW_CHUNKS_MAX,
 };
 use crate::outbox::Outbox;
 use crate::state::State;
@@ -22,8 +23,8 @@ use crate::state::State;
 #[derive(Default)]
 pub(crate) struct SnapshotSender {
     transfers: BTreeMap<NodeId, Transfer>,
-    /// The snapshot chunk that has been read from disk, and waits to be sent.
-    unsent: Option<Chunk>,
+    /// The snapshot and the offset of the last read from disk.
+    reading: (EntryId, u64),
     /// The snapshot that a peer has reported as damaged.
     suspect: Option<EntryId>,
     /// The time until which reports of damage are ignored, because the snapshot has just been
@@ -34,10 +35,8 @@ pub(crate) struct SnapshotSender {
     chunks_left: Option<u32>,
 }
 
-/// The fields of a `PeerFrame::SnapshotChunk`, and its receiver.
-struct Chunk {
-    peer: NodeId,
-    last: EntryId,
+/// Bytes of a snapshot that have been read from disk.
+struct Loaded {
     file_len: u64,
     offset: u64,
     bytes: Vec<u8>,
@@ -47,15 +46,26 @@ struct Transfer {
     last: EntryId,
     /// The offset of the first byte that the peer has not confirmed.
     fetched_offset: u64,
-    /// The offset of the next chunk to read, which is never below `fetched_offset`.
+    /// The offset of the next chunk to send, which is never below `fetched_offset`.
     next_offset: u64,
     is_at_end: bool,
     /// The number of bytes that may be in flight while clients use the cluster.
     shared_window_bytes: u64,
     idle_window: IdleWindow,
+    loaded: Option<Loaded>,
+    /// The time at which the last chunk was sent.
+    sent_us: u64,
 }
 
 impl Transfer {
+    /// Returns the length of the file and its bytes from `next_offset` on, as far as they have been
+    /// read. They are empty only beyond the end of the file.
+    fn unsent(&self) -> Option<(u64, &[u8])> {
+        let Loaded { file_len, offset, bytes } = self.loaded.as_ref()?;
+        let rest = bytes.get(usize::try_from(self.next_offset.checked_sub(*offset)?).ok()?..)?;
+        (!rest.is_empty() || bytes.is_empty()).then_some((*file_len, rest))
+    }
+
     fn is_due(&self, is_link_idle: bool) -> bool {
         let idle_window_bytes = if is_link_idle { self.idle_window.bytes } else { 0 };
         let window_bytes = self.shared_window_bytes.max(idle_window_bytes);
@@ -120,7 +130,9 @@ impl SnapshotHandler<'_> {
 
         let chunk_bytes = self.config.bounds.chunk_bytes_max as u64;
         let shared_window_bytes = u64::from(self.raft.peer_slowness(peer).pow(2)) * chunk_bytes;
-        let mut idle_window = earlier.map(|earlier| earlier.idle_window).unwrap_or_default();
+        let (mut idle_window, loaded, sent_us) = earlier
+            .map(|earlier| (earlier.idle_window, earlier.loaded, earlier.sent_us))
+            .unwrap_or_default();
         idle_window.confirm(offset, chunk_bytes, now_us);
         let transfer = Transfer {
             last,
@@ -129,6 +141,8 @@ impl SnapshotHandler<'_> {
             is_at_end,
             shared_window_bytes,
             idle_window,
+            loaded,
+            sent_us,
         };
         sender.transfers.insert(peer, transfer);
         if damaged && sender.trusted_until_us <= now_us {
@@ -144,8 +158,8 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Sends the snapshot chunk that was last read from disk, if any. Also compacts the log if
-    /// entries are no longer kept for some lagging follower.
+    /// Sends the next chunk of a snapshot, if one is due and has been read. Also compacts the log
+    /// if entries are no longer kept for some lagging follower.
     pub(crate) fn send_snapshots(
         &mut self,
         state: &State,
@@ -154,55 +168,68 @@ impl SnapshotHandler<'_> {
         if self.update_catch_ups() {
             self.compact(state)?;
         }
-        if let Some(Chunk { peer, last, file_len, offset, bytes }) =
-            self.snapshots.sender.unsent.take()
-        {
-            let frame = PeerFrame::SnapshotChunk { last, file_len, offset, bytes: &bytes };
-            outbox.send_auxiliary(peer, &frame);
+        let sender = &mut self.snapshots.sender;
+        let Some(peer) = sender.next_receiver() else { return Ok(()) };
+        let transfer = sender.transfers.get_mut(&peer).expect("it was just chosen");
+        let (file_len, unsent) = transfer.unsent().expect("it was chosen for them");
+        let bytes = &unsent[..unsent.len().min(self.config.bounds.chunk_bytes_max)];
+        // For an offset after the end, send the end. The peer has bytes of another file, and will
+        // start again.
+        let offset = transfer.next_offset.min(file_len);
+        outbox.send_auxiliary(
+            peer,
+            &PeerFrame::SnapshotChunk { last: transfer.last, file_len, offset, bytes },
+        );
+
+        transfer.next_offset += bytes.len() as u64;
+        transfer.is_at_end = file_len <= transfer.next_offset;
+        transfer.sent_us = self.clock.now_us;
+        let in_flight_bytes = transfer.next_offset - transfer.fetched_offset;
+        let sent = SentChunk { at_us: self.clock.now_us, in_flight_bytes };
+        transfer.idle_window.sent.insert(transfer.next_offset, sent);
+        if transfer.is_at_end || transfer.unsent().is_none() {
+            transfer.loaded = None;
+        }
+        if let Some(chunks_left) = &mut sender.chunks_left {
+            *chunks_left -= 1;
         }
         Ok(())
     }
 
-    /// Reads the next chunk for one of the `waiting_peers`. A snapshot with clearly more history
-    /// than `history_bytes_max` is withdrawn instead.
-    pub(crate) fn read_chunk(
+    /// Starts to read the next chunks for one of the `waiting_peers`.
+    pub(crate) fn read_for(&mut self, peer: NodeId) -> Result<(), StoreError> {
+        let sender = &mut self.snapshots.sender;
+        let Transfer { last, next_offset, .. } = sender.transfers[&peer];
+        sender.reading = (last, next_offset);
+        let len_max = CHUNKS_PER_READ * self.config.bounds.chunk_bytes_max as u64;
+        self.store.start_snapshot_read(last, next_offset, len_max)
+    }
+
+    /// Takes the result of `read_for`. A snapshot with clearly more history than
+    /// `history_bytes_max` is withdrawn.
+    pub(crate) fn part_read(
         &mut self,
         peer: NodeId,
+        SnapshotPart { file_len, bytes }: SnapshotPart,
         history_bytes_max: Option<u64>,
         state: &State,
-    ) -> Result<(), StoreError> {
-        let Some(mut transfer) = self.snapshots.sender.transfers.remove(&peer) else {
-            return Ok(());
+    ) {
+        let (last, offset) = self.snapshots.sender.reading;
+        let transfers = &mut self.snapshots.sender.transfers;
+        let Some(transfer) = transfers.get_mut(&peer).filter(|transfer| transfer.last == last)
+        else {
+            return;
         };
-        let Transfer { last, next_offset: offset, .. } = transfer;
-        let mut bytes = Vec::new();
-        let len_max = self.config.bounds.chunk_bytes_max;
-        let file_len = self.store.read_snapshot(last, offset, len_max, &mut bytes)?;
         let is_too_long =
             |len| history_bytes_max.is_some_and(|max| exceeds_history(len, max, state));
         // If the snapshot is gone or too long, send nothing: a heartbeat offers a newer one.
-        let Some(file_len) = file_len.filter(|len| !is_too_long(*len)) else {
+        if let Some(file_len) = file_len.filter(|len| !is_too_long(*len)) {
+            transfer.loaded = Some(Loaded { file_len, offset, bytes });
+        } else {
+            transfers.remove(&peer);
             self.coverage.mark("a requested snapshot no longer exists");
             self.snapshots.withdraw_snapshot(last);
-            return Ok(());
-        };
-        if let Some(chunks_left) = &mut self.snapshots.sender.chunks_left {
-            *chunks_left -= 1;
         }
-        let next_offset = offset + bytes.len() as u64;
-        let is_at_end = bytes.is_empty() || file_len <= next_offset;
-        let in_flight_bytes = next_offset - transfer.fetched_offset;
-        let sent = SentChunk { at_us: self.clock.now_us, in_flight_bytes };
-        transfer.idle_window.sent.insert(next_offset, sent);
-        self.snapshots
-            .sender
-            .transfers
-            .insert(peer, Transfer { next_offset, is_at_end, ..transfer });
-        // For an offset after the end, send the end. The peer has bytes of another file, and will
-        // start again.
-        let offset = offset.min(file_len);
-        self.snapshots.sender.unsent = Some(Chunk { peer, last, file_len, offset, bytes });
-        Ok(())
     }
 
     /// Clears a report of damage, after a new snapshot was written. If the peer cannot use this one
@@ -227,18 +254,26 @@ impl SnapshotSender {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.unsent.is_some()
+        self.next_receiver().is_some()
     }
 
-    /// Returns the peers that wait for a snapshot chunk which may be read from disk now.
-    pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
-        let may_read = self.chunks_left != Some(0) && self.unsent.is_none();
+    /// Returns the peer that gets the next chunk, if one may be sent now.
+    fn next_receiver(&self) -> Option<NodeId> {
         let is_link_idle = self.chunks_left.is_none();
-        let due = self
-            .transfers
-            .iter()
-            .filter(move |(_, transfer)| may_read && transfer.is_due(is_link_idle));
-        due.map(|(peer, _)| *peer)
+        let due = self.transfers.iter().filter(|(_, transfer)| {
+            self.chunks_left != Some(0)
+                && transfer.is_due(is_link_idle)
+                && transfer.unsent().is_some()
+        });
+        due.min_by_key(|(_, transfer)| transfer.sent_us).map(|(peer, _)| *peer)
+    }
+
+    /// Returns the peers whose next chunk must be read from disk.
+    pub(super) fn waiting_peers(&self) -> impl Iterator<Item = NodeId> {
+        let waiting = self.transfers.iter();
+        let waiting =
+            waiting.filter(|(_, transfer)| !transfer.is_at_end && transfer.unsent().is_none());
+        waiting.map(|(peer, _)| *peer)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Takes snapshots of this node's own state in slices, and compacts the log afterwards.
 //!
-//! Each tick writes one slice. If the log grows faster than that, each save is followed by slices
+//! Each tick encodes one slice. If the log grows faster than that, each save is followed by slices
 //! in proportion to its length. So a snapshot always finishes, and heavy writers are slowed down
 //! instead of refused.
 
-use data::StoreError;
+use data::{StoreError, Unfinished};
 use raft::Index;
 
 use super::{SnapshotHandler, SnapshotPolicy, Snapshots};
@@ -15,6 +15,7 @@ use crate::limits::{
     LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE,
     SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US, STRICT_LOG_BYTES,
 };
+use crate::replica::scheduler::Share;
 use crate::state::State;
 use crate::state::snapshot::{SliceStatus, StateEncoder};
 
@@ -97,7 +98,7 @@ impl SnapshotPolicy<'_> {
     pub(crate) fn has_slice_to_take(&self, state: &State) -> bool {
         match self.snapshots.own.taking {
             Some(_) if self.snapshots.own.is_written => !self.store.snapshot_in_progress(),
-            Some(_) => self.snapshots.own.is_step_due(),
+            Some(_) => self.snapshots.own.is_step_due() && !self.is_buffer_full(Unfinished::Own),
             // Delete unneeded files first, since the snapshot needs their space.
             None if self.is_space_short(state) && self.store.has_unneeded_files() => false,
             None => {
@@ -105,6 +106,25 @@ impl SnapshotPolicy<'_> {
                     && self.is_snapshot_due(state)
             }
         }
+    }
+
+    /// Returns the share of the disk in which this node's own snapshot may take a step now, or
+    /// `None` if it has nothing to write.
+    pub(in crate::replica) fn share_of_own(&self) -> Option<Share> {
+        if !self.store.snapshot_in_progress() {
+            None
+        } else if self.snapshots.own.is_written || self.is_buffer_full(Unfinished::Own) {
+            Some(Share::Urgent)
+        } else {
+            (0 < self.unwritten_writes(Unfinished::Own)).then_some(Share::Half)
+        }
+    }
+
+    /// Whether saves must wait, because this node's own snapshot lacks the disk to keep up with
+    /// them.
+    pub(crate) fn is_behind_log(&self) -> bool {
+        let own = &self.snapshots.own;
+        !own.is_written && own.done_bytes < own.due_bytes && self.is_buffer_full(Unfinished::Own)
     }
 
     /// Whether the last snapshot, taken or received, had no space, and one is still needed.
@@ -171,7 +191,7 @@ impl SnapshotHandler<'_> {
                 return Ok(false);
             }
             None => {
-                self.store.begin_snapshot(state.position)?;
+                self.store.begin_snapshot(state.position);
                 self.snapshots.own.is_written = false;
                 self.snapshots.own.is_durable = false;
                 self.snapshots.own.done_bytes = 0;
@@ -182,11 +202,12 @@ impl SnapshotHandler<'_> {
         let is_small = state.keyspace.data_bytes() + state.history_bytes()
             < (SMALL_STATE_SLICES * self.config.bounds.slice_bytes) as u64;
         if !self.snapshots.own.is_written {
-            let sliced = self.write_slice(state, &mut taking, is_small)?;
+            let sliced = self.write_slice(state, &mut taking, is_small);
             state.check_memory()?;
-            self.snapshots.own.is_written = sliced == SliceStatus::End;
-            // A large one is synced instead of its next slice: by then the disk has most of it.
-            self.snapshots.own.slice_due = is_small && self.snapshots.own.is_written;
+            if sliced == SliceStatus::End {
+                self.snapshots.own.is_written = true;
+                self.store.end_snapshot(Unfinished::Own);
+            }
         }
         if self.snapshots.own.is_durable {
             if self.raft.wanted_snapshot().is_none() {
@@ -206,15 +227,14 @@ impl SnapshotHandler<'_> {
         Ok(false)
     }
 
-    /// Takes one step of making a fully written snapshot durable: the first syncs its file, and the
-    /// second renames it. Returns whether a step was due.
-    pub(crate) fn finish_snapshot_step(&mut self) -> Result<bool, StoreError> {
-        let own = &mut self.snapshots.own;
-        let is_due = own.is_written && own.is_step_due() && self.store.snapshot_in_progress();
-        if is_due && !self.store.end_snapshot()? {
-            own.is_durable = self.store.finish_snapshot()?.is_some();
+    /// Starts the next write or sync of this node's own snapshot, or gives it its name once the log
+    /// on disk has caught up with it. Returns whether a step was due.
+    pub(crate) fn write_own(&mut self) -> Result<bool, StoreError> {
+        if self.store.can_finish_snapshot() {
+            self.snapshots.own.is_durable = self.store.finish_snapshot()?.is_some();
+            return Ok(true);
         }
-        Ok(is_due)
+        self.store.snapshot_step(Unfinished::Own)
     }
 
     /// Tells raft about the newest snapshot on disk, taken or received, provided that its last
@@ -234,7 +254,7 @@ impl SnapshotHandler<'_> {
         state: &mut State,
         taking: &mut StateEncoder,
         is_small: bool,
-    ) -> Result<SliceStatus, StoreError> {
+    ) -> SliceStatus {
         let own = &mut self.snapshots.own;
         let ordinary = self.config.bounds.slice_bytes;
         // Short entries can replace long values. Then the view grows faster than the log.
@@ -246,8 +266,8 @@ impl SnapshotHandler<'_> {
         own.content.clear();
         let sliced = taking.slice(state, bytes_max, &mut own.content);
         own.done_bytes += own.content.len().max(ordinary) as u64;
-        self.store.write_snapshot(&own.content)?;
-        Ok(sliced)
+        self.store.write_snapshot(&own.content);
+        sliced
     }
 
     /// Forgets that the last snapshot has found the disk full, once no snapshot is needed any more.
@@ -273,7 +293,7 @@ impl SnapshotHandler<'_> {
     pub(crate) fn abort_snapshot(&mut self, state: &mut State) -> Result<(), StoreError> {
         if let Some(taking) = self.snapshots.own.taking.take() {
             taking.close(state);
-            self.store.abort_snapshot()?;
+            self.store.abort_snapshot(Unfinished::Own)?;
         }
         Ok(())
     }
@@ -323,7 +343,7 @@ pub(super) fn exceeds_history(len: u64, limit: u64, state: &State) -> bool {
 #[derive(Default)]
 pub(crate) struct OwnSnapshot {
     taking: Option<StateEncoder>,
-    /// Whether all slices are written. `finish_snapshot_step` then makes the snapshot durable.
+    /// Whether all slices are written. `write_own` then makes the snapshot durable.
     is_written: bool,
     is_durable: bool,
     /// The number of bytes of the snapshot that are written. A slice that has only skipped keys

@@ -251,7 +251,7 @@ fn a_node_that_stops_during_a_repair_finishes_it_and_asks_the_service_manager_fo
         clerk.put(format!("large/{number}"), vec![b'v'; 1 << 20]).expect("it serves");
     }
     let position = clerk.put("last", "v").expect("it serves").position;
-    let mut args = vec!["-e", "inject=sync_file_range:signal=SIGTERM:when=1"];
+    let mut args = vec!["-e", "inject=openat:signal=SIGTERM:when=1"];
     // The node may log a few entries of its own before it takes the snapshot.
     let snapshots = Vec::from_iter((position.0..position.0 + 20).map(|index| {
         let name = data::snapshot_path(EntryId { index: Index(index), term: Term(1) });

@@ -1,3 +1,4 @@
+use data::DiskCall;
 use raft::{AppendOutcome, Index, Message, NodeId};
 use wire::{Op, SessionId, WriteId};
 
@@ -6,19 +7,27 @@ use crate::fixture::{Auxiliary, Member};
 
 const TICK_US: u64 = 10_000;
 
-/// A leader whose clock advances by the time of its syncs. Its followers answer at once.
+/// A leader whose disk takes time for each request. Its followers answer at once.
 struct Leader {
     member: Member,
     sync_us: u64,
-    /// Syncs that belonged to no save.
-    extra_syncs: u64,
+    /// The time at which the request in flight ends, and its duration.
+    request: Option<(u64, u64)>,
+    /// The extra syncs that came before the test's own.
+    syncs_before: u64,
 }
 
 impl Leader {
     fn new(sync_us: u64) -> Leader {
         let member = Member::elected();
-        member.disk.set_sync_us(sync_us);
-        Leader { member, sync_us, extra_syncs: 0 }
+        member.disk.hold_requests(true);
+        Leader { member, sync_us, request: None, syncs_before: 0 }
+    }
+
+    /// Returns the number of syncs that belonged to no save.
+    fn extra_syncs(&self) -> u64 {
+        let saves: u64 = self.member.node.counters.syncs.iter().map(|(_, count)| count).sum();
+        self.member.disk.syncs() - saves - self.syncs_before
     }
 
     /// Returns an idle leader that takes no snapshots, and has space for a dozen saves in its
@@ -29,7 +38,7 @@ impl Leader {
         leader.idle(20 * sync_us + 200_000);
         leader.put(60_000); // too long for the first segment
         leader.idle(100 * sync_us + 2_000_000);
-        leader.extra_syncs = 0;
+        leader.syncs_before = leader.extra_syncs();
         leader
     }
 
@@ -39,7 +48,12 @@ impl Leader {
         let mut command = Vec::new();
         wire::encode_write(&write_id, &Op::put(b"k", &vec![1; value_len]), &mut command);
         self.member.node.replica.append(&command).unwrap();
-        self.turn();
+        let index = self.member.node.raft().log().last_index();
+        let until_us = self.member.now_us + 20 * (self.sync_us + TICK_US);
+        while self.member.node.raft().log().stable_index() < index {
+            assert!(self.member.now_us < until_us, "the save starves");
+            self.turn();
+        }
     }
 
     fn idle(&mut self, for_us: u64) {
@@ -51,32 +65,35 @@ impl Leader {
 
     fn turn(&mut self) {
         let Member { node, disk, now_us } = &mut self.member;
+        if let Some((_, took_us)) = self.request.take_if(|(end_us, _)| end_us <= now_us) {
+            disk.finish_request_after(took_us);
+        }
+        node.poll_disk().unwrap();
         let term = node.raft().term();
         let match_index = node.raft().log().stable_index();
         for peer in [2, 3] {
             let outcome = AppendOutcome::Accepted { match_index };
             node.peer_message(NodeId(peer), Message::AppendReply { term, outcome }, &[]).unwrap();
         }
-        let syncs = disk.syncs();
-        let saves_us = node.counters.syncs_us;
         while node.has_work() {
             node.drive(&mut Auxiliary(Vec::new())).unwrap();
         }
         node.maintain().unwrap();
-        let syncs = disk.syncs() - syncs;
-        let extra_syncs = syncs - (node.counters.syncs_us - saves_us) / self.sync_us;
-        assert!(extra_syncs <= 1, "{extra_syncs} syncs besides the saves of a turn");
-        self.extra_syncs += extra_syncs;
-        *now_us += TICK_US.max(syncs * self.sync_us);
+        assert_eq!(disk.waits(), 0);
+        if let Some(kind) = disk.held() {
+            let took_us = if kind == DiskCall::Sync { self.sync_us } else { 100 };
+            self.request.get_or_insert((*now_us + took_us, took_us));
+        }
+        *now_us += TICK_US;
         node.end_turn(0, *now_us);
         node.tick(1, *now_us);
     }
 }
 
 #[test]
-fn segments_and_snapshots_advance_by_one_sync_per_turn_and_none_starves() {
+fn neither_saves_nor_segments_nor_snapshots_starve_on_a_slow_disk() {
     for value_len in [200, 70_000] {
-        let mut leader = Leader::new(1_000_000);
+        let mut leader = Leader::new(200_000);
         for _ in 0..150 {
             leader.put(value_len);
         }
@@ -93,24 +110,10 @@ fn after_a_single_write_the_synced_log_end_is_recorded_in_one_file_and_later_in_
     leader.idle(120_000);
     assert!(!leader.member.node.store().has_unrecorded_reach());
     leader.idle(500_000);
-    assert_eq!(leader.extra_syncs, 1);
+    assert_eq!(leader.extra_syncs(), 1);
     leader.idle(600_000);
     let disk = &leader.member.disk;
     assert_eq!(disk.content("promised"), disk.content("promised.copy"));
-}
-
-#[test]
-fn a_long_incoming_snapshot_is_synced_even_while_other_syncs_must_pause() {
-    let mut leader = Leader::settled(1_000);
-    let replica = &mut leader.member.node.replica;
-    replica.bookkeeping.pause_until_us = u64::MAX;
-    replica.store.begin_incoming(raft::EntryId::default()).unwrap();
-    let slice = vec![0; (crate::limits::INCOMING_UNSYNCED_BYTES_MAX / 2).try_into().unwrap()];
-    for unsynced_len in [slice.len() as u64, 0] {
-        leader.member.node.replica.store.write_incoming(&slice).unwrap();
-        leader.member.node.maintain().unwrap();
-        assert_eq!(leader.member.node.store().incoming_unsynced_len(), unsynced_len);
-    }
 }
 
 #[test]
@@ -120,7 +123,7 @@ fn steady_writes_on_a_slow_disk_rarely_cause_a_background_sync() {
         leader.put(1);
         leader.idle(800_000);
     }
-    assert_eq!(leader.extra_syncs, 1);
+    assert_eq!(leader.extra_syncs(), 1);
 }
 
 #[test]
@@ -132,5 +135,5 @@ fn extra_syncs_after_sparse_writes_take_at_most_a_tenth_of_the_time() {
         leader.idle(500_000);
     }
     let allowed = (leader.member.now_us - began_us).div_ceil(10 * leader.sync_us);
-    assert!((4..=allowed).contains(&leader.extra_syncs), "{} of {allowed}", leader.extra_syncs);
+    assert!((4..=allowed).contains(&leader.extra_syncs()), "{} of {allowed}", leader.extra_syncs());
 }
