@@ -646,3 +646,15 @@ fn a_long_snapshot_is_synced_in_parts() {
         assert!(synced_len > SNAPSHOT_SYNC_LEN / 2, "{path}: {synced_len} bytes");
     }
 }
+
+#[test]
+fn a_snapshot_of_unsaved_entries_cannot_be_finished_until_they_are_saved() {
+    let mut log = Log::new();
+    log.store.begin_snapshot(SnapshotMeta { last: id(2, 1), time_ms: 0 });
+    log.store.write_snapshot(b"state");
+    log.store.end_snapshot(Unfinished::Own);
+    while log.store.snapshot_step(Unfinished::Own).expect("the disk is healthy") {}
+    assert!(!log.store.can_finish_snapshot());
+    log.append(b"value");
+    assert!(log.store.can_finish_snapshot());
+}

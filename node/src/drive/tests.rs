@@ -72,6 +72,26 @@ fn a_follower_applies_committed_entries_that_its_own_disk_has_not_saved_yet() {
 }
 
 #[test]
+fn entries_on_disk_are_not_recorded_as_committed_while_their_replacements_are_unsaved() {
+    let mut follower = Member::new();
+    let first = follower.node.raft().log().last();
+    receive(&mut follower, 2);
+    follower.drive();
+    follower.disk.hold_requests(true);
+    while !follower.disk.is_held() {
+        follower.node.replica.store.scrub_slice().unwrap();
+    }
+    let replacements = vec![entry(6, 1_000, EntryKind::NoOp, &[]); 2];
+    let (message, entries) = append(Term(6), first, 3, &replacements);
+    follower.node.peer_message(NodeId(3), message, &entries).unwrap();
+    follower.drive();
+    assert_eq!(follower.node.state.last_applied().index, Index(3));
+
+    follower.node.replica.store.record_reach().unwrap();
+    assert_eq!(follower.node.store().promised().commit_index, first.index);
+}
+
+#[test]
 fn a_leader_schedules_sending_its_commit_index_even_while_an_entry_is_half_applied() {
     let Member { mut node, .. } = Member::leader();
     let mut outbox = Acknowledgements { sent: Vec::new() };

@@ -42,12 +42,17 @@ impl Leader {
         leader
     }
 
-    fn put(&mut self, value_len: usize) {
+    fn propose(&mut self, value_len: usize) {
         let session = SessionId(self.member.now_us.into());
         let write_id = WriteId { session, birth_index: Index(1), seq: 1, first_unanswered: 1 };
         let mut command = Vec::new();
         wire::encode_write(&write_id, &Op::put(b"k", &vec![1; value_len]), &mut command);
         self.member.node.replica.append(&command).unwrap();
+    }
+
+    /// Writes a value, and waits until it is saved.
+    fn put(&mut self, value_len: usize) {
+        self.propose(value_len);
         let index = self.member.node.raft().log().last_index();
         let until_us = self.member.now_us + 20 * (self.sync_us + TICK_US);
         while self.member.node.raft().log().stable_index() < index {
@@ -101,6 +106,21 @@ fn neither_saves_nor_segments_nor_snapshots_starve_on_a_slow_disk() {
         assert!(node.raft().snapshot().index > Index(60), "{}", node.raft().snapshot());
         assert!(disk.files().len() < 25, "{:?}", disk.files());
     }
+}
+
+#[test]
+fn an_archiver_gets_the_disk_although_a_save_is_always_due() {
+    let mut leader = Leader::settled(100_000);
+    let old = leader.member.node.state.last_applied().index;
+    let mut read_after_writes = |turn_count| {
+        for _ in 0..turn_count {
+            leader.propose(1);
+            leader.turn();
+        }
+        leader.member.node.replica.read_log(old.prev(), old).unwrap().unwrap()
+    };
+    assert!(read_after_writes(15).is_empty(), "the entry is only on disk");
+    assert!(!read_after_writes(40).is_empty());
 }
 
 #[test]
