@@ -38,7 +38,9 @@ impl Cluster {
     /// Makes every further sync of a node's disk take `sync_ms`.
     pub fn set_sync_ms(&mut self, node: usize, sync_ms: u64) {
         let plan = &mut self.world.hosts[node].disk_plan;
-        (plan.sync_us_min, plan.sync_us_max, plan.spike_in) = (1000 * sync_ms, 1000 * sync_ms, 0);
+        plan.sync_us_min = 1000 * sync_ms;
+        plan.sync_us_max = plan.sync_us_min;
+        plan.spike_in = 0;
     }
 
     /// Makes the next sync of a node's disk take `stall_ms`.

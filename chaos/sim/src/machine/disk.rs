@@ -212,7 +212,8 @@ impl WatchedDisk {
     /// Sets how long reads and writes take from now on, and syncs that block.
     pub(crate) fn set_times(&self, speed: DiskSpeed, sync_us: u64) {
         let durability = &mut *self.durability.borrow_mut();
-        (durability.speed, durability.sync_us) = (speed, sync_us);
+        durability.speed = speed;
+        durability.sync_us = sync_us;
         self.disk.set_sync_us(sync_us);
     }
 
