@@ -95,6 +95,7 @@ pub use error::{
 pub use fake::{FakeDisk, FakeError};
 pub use inspect::{Bad, Record, SnapshotState, inspect};
 pub use log::batch::{BATCH_HEADER_LEN, BatchHeader, BatchKind, written_len};
+pub use log::retained::LogSize;
 pub use log::salt::Salt;
 pub use log::segment::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentName};
 pub use recovery::{Recovered, verify};

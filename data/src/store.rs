@@ -37,7 +37,9 @@ use crate::limits::{
 use crate::log::batch::{self, BatchFields, BatchKind, LogEnd};
 use crate::log::cache::Cache;
 use crate::log::free_segments::FreeSegments;
+use crate::log::loaded::Loaded;
 use crate::log::replay_cache::ReplayCache;
+use crate::log::retained::Retained;
 use crate::log::salt::Salt;
 use crate::log::segment::{Place, SEGMENT_START_LEN, Segment, SegmentName, segment_len};
 use crate::log::spare::Spare;
@@ -113,12 +115,16 @@ pub struct Store {
     free_bytes_max: Option<u64>,
     /// The first segment that was not deleted.
     oldest: SegmentName,
+    /// The number of unneeded segments that were retained. So many may wait to be deleted.
+    released_count: u64,
     snapshots: Snapshots,
     /// A large file that is being freed.
     garbage: Option<Garbage>,
     /// The bytes of a snapshot that were last read, until they are taken.
     snapshot_part: Option<SnapshotPart>,
-    /// The entry before the first that can be read.
+    /// The entries up to `base` that can still be read.
+    retained: Retained,
+    /// The last entry that is compacted or retained.
     base: EntryId,
     /// The locations on disk of the written entries, starting with the entry after `base`.
     places: VecDeque<Place>,
@@ -135,8 +141,7 @@ pub struct Store {
     sealed: bool,
     cache: Cache,
     cache_bytes: usize,
-    /// The entries that were last read from disk.
-    loaded: Cache,
+    loaded: Loaded,
     replay_cache: ReplayCache,
     /// The index of the first entry that is only in memory, and not yet written to a segment. From
     /// here on `places` is outdated.
@@ -241,9 +246,11 @@ impl Store {
             free,
             free_bytes_max: None,
             oldest,
+            released_count: 0,
             snapshots,
             garbage: None,
             snapshot_part: None,
+            retained: Retained::default(),
             base: recovered.base,
             entry_bytes: places.iter().map(|place| u64::from(place.len)).sum(),
             below_snapshot_bytes: 0,
@@ -255,7 +262,7 @@ impl Store {
             sealed,
             cache: Cache::default(),
             cache_bytes: options.cache_bytes,
-            loaded: Cache::default(),
+            loaded: Loaded::default(),
             replay_cache,
             unsaved: None,
             syncing_from: None,
@@ -581,7 +588,7 @@ impl Store {
     /// Returns the index of the first entry that can be read. In an empty log, that is the next
     /// index.
     pub fn first_index(&self) -> Index {
-        self.base.index.next()
+        self.retained.first_index().unwrap_or(self.base.index.next())
     }
 
     /// Returns the index of the last entry, including staged ones.

@@ -297,7 +297,7 @@ impl Node {
     fn advance_snapshots(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.counters.snapshots_taken +=
             u64::from(self.replica.snapshot_handler().take_slice(&mut self.state)?);
-        self.replica.snapshot_handler().send_snapshots(&self.state, outbox)?;
+        self.replica.snapshot_handler().send_snapshots(outbox);
         if self.replica.receive_snapshot(&mut self.state, outbox)? {
             self.counters.snapshots_received += 1;
             self.requests.state_replaced(self.state.last_applied().index);

@@ -45,12 +45,7 @@ pub enum Event {
         last: EntryId,
         reason: String,
     },
-    /// This leader slows its writers, because the follower would not catch up otherwise.
-    WritesSlowed {
-        peer: NodeId,
-    },
-    /// This leader has stopped keeping old log entries for a follower that cannot catch up, even
-    /// though heavy writers are slowed for it.
+    /// A follower of this leader is behind, and receives less than clients write.
     TooSlow {
         peer: NodeId,
     },

@@ -111,7 +111,7 @@ pub const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The maximum bytes of writes that a leader has proposed and not applied, and of those that wait
 /// for its next save. Further ones are queued, so the renewal of a lease waits behind at most this
 /// much. More would not reach the followers sooner.
-pub const PROPOSED_BYTES_MAX: usize = INFLIGHT_BYTES_MAX;
+pub const PROPOSED_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum expected work (in units of about one copied byte) of the writes that are proposed
 /// and not applied. A short write may cause much work, so a limit on bytes is not enough.
@@ -138,8 +138,8 @@ pub const APPEND_BYTES_MAX: usize = 1 << 20;
 pub const INFLIGHT_APPENDS_MAX: usize = 32_768;
 
 /// Bytes of entries in flight to one follower. They may wait in its memory, and become one batch
-/// there. A slow follower gets up to four times as many, or it would fall ever further behind.
-pub const INFLIGHT_BYTES_MAX: usize = 2 << 20;
+/// there. It is several times what writers can add meanwhile, so a follower that is behind gains.
+pub const INFLIGHT_BYTES_MAX: usize = 4 * PROPOSED_BYTES_MAX;
 
 /// Capacity that an empty queue keeps. Long queues are freed, since the allocator cannot return the
 /// memory below them.
@@ -302,7 +302,8 @@ pub(crate) const BEHIND_MS: u64 = 2_000;
 
 /// The delay before a follower logs that it is behind, so that a short transfer adds no line.
 pub(crate) const BEHIND_LOGGED_AFTER_US: u64 = 1_000_000;
-/// The interval at which a follower logs again that it is behind.
+/// The interval at which a follower logs again that it is behind, and in which a leader compares
+/// its progress with that of the writers.
 pub(crate) const BEHIND_LOGGED_EVERY_US: u64 = 10_000_000;
 
 /// The estimated time that a node spends on one reply to a watch and on that client's next request.
@@ -348,8 +349,8 @@ pub const LOG_ENTRIES_DEFAULT: u64 = 200_000;
 /// due, since the cost of a snapshot grows with the keys.
 pub const LOG_ENTRIES_PER_KEYS: u64 = 2;
 
-/// Bytes of a snapshot that are written for each byte of log. So meanwhile the log grows by half of
-/// the snapshot at most.
+/// Bytes of a snapshot that are written, or sent to a follower, for each byte of log. So meanwhile
+/// the log grows by half of the snapshot at most.
 pub const SNAPSHOT_PACE: u64 = 2;
 /// Bytes of a snapshot that are written for each byte of log while disk space is short.
 pub const SNAPSHOT_PACE_SHORT: u64 = 8;
@@ -375,26 +376,14 @@ pub(crate) const SNAPSHOT_WINDOW_CHUNKS_MAX: usize = 16;
 pub(crate) const SNAPSHOT_WINDOW_BYTES_MAX: usize =
     SNAPSHOT_WINDOW_CHUNKS_MAX * SNAPSHOT_CHUNK_LEN_MAX;
 
-/// Snapshot chunks sent per tick to all peers together while clients use the cluster: 50 MB/s with
-/// ticks of 10 ms, which does not delay entries.
-pub const CHUNKS_PER_TICK_MAX: u32 = 2;
-
-/// The time without a client's request after which a snapshot transfer may fill the link.
-pub(crate) const LINK_IDLE_US: u64 = 100_000;
-
 /// The longest queueing delay of a snapshot chunk, on the link or at its receiver, at which the
 /// transfer's window still grows. A transfer may delay a client's request by about this much.
 pub(crate) const CHUNK_QUEUED_US_MAX: u64 = 10_000;
 
-/// The number of snapshot chunks that one read from disk fetches.
-pub(crate) const CHUNKS_PER_READ: u64 = 8;
-
-/// The least time without progress after which a leader stops keeping a snapshot and entries for a
-/// follower. An installation takes about ten syncs, which may take a second each.
-pub const TRANSFER_SILENT_US_MIN: u64 = 20_000_000;
-/// The number of election timeouts without progress after which a leader stops keeping a snapshot
-/// and entries for a lagging follower. It waits at least `TRANSFER_SILENT_US_MIN`.
-pub const TRANSFER_SILENT_ELECTIONS: u64 = 20;
+/// The time without progress after which a member no longer counts as catching up, so that no
+/// snapshot is kept for it. It is in addition to the member's own timeout. An installation takes
+/// about ten syncs, which may take a second each.
+pub const TRANSFER_SILENT_US: u64 = 20_000_000;
 
 /// The longest time for which a lagging follower counts as making progress while it is still
 /// receiving one long message: enough for an append of 1 MiB at 4 KiB/s.
@@ -405,24 +394,16 @@ pub(crate) const TRANSFER_FRAME_US_MAX: u64 = 300_000_000;
 /// long. With more, short leases expire while their renewals queue.
 pub(crate) const SLOW_COMMIT_TIMEOUTS: u64 = 4;
 
-/// The number of bytes that a lagging follower must receive for each byte that clients may add to
-/// the log, while the leader slows writes to let it catch up.
-pub(crate) const CATCH_UP_PACE: u64 = 2;
+/// The most disk space for log entries that are retained for members which are behind. It lasts
+/// for half a million lone writes.
+pub(crate) const RETAINED_BYTES_MAX: u64 = 4 << 30;
 
-/// The time after a lagging follower's last progress for which the leader still slows writes to let
-/// it catch up: more than a round trip and a sync of a second each.
-pub(crate) const PACED_AFTER_PROGRESS_US: u64 = 2_500_000;
+/// Retained entries may take the free disk space divided by this number.
+pub(crate) const RETAINED_DISK_PARTS: u64 = 4;
 
-/// The bytes that a client may write in `LIGHT_WRITER_EVERY_US` even while the leader slows writes
-/// to let a follower catch up. That is enough for some two thousand short writes a second.
-pub(crate) const LIGHT_WRITER_BYTES: usize = 64 << 10;
-/// The lower value that replaces `LIGHT_WRITER_BYTES`, the bytes that a client may write without
-/// being slowed, once such writes together grow the log clearly faster than a lagging follower
-/// catches up.
-pub(crate) const LIGHT_WRITER_BYTES_MIN: usize = 8 << 10;
-/// The interval in which each client may write `LIGHT_WRITER_BYTES` without being slowed for a
-/// lagging follower.
-pub(crate) const LIGHT_WRITER_EVERY_US: u64 = 250_000;
+/// Retained entries may take this many times the node's memory on disk. Locating them then takes a
+/// thirty-second of that memory at worst.
+pub(crate) const RETAINED_PER_MEMORY: u64 = 8;
 
 /// If the log's size limit is below this many bytes, the log is compacted even while a lagging
 /// follower needs its entries, as the test cases of Raft courses demand. This applies only if the
@@ -483,6 +464,10 @@ pub const BOOTSTRAP_RETRY_US: u64 = 1_000_000;
 /// The least number of bytes that one read of the log fetches. On a disk with high latency, only
 /// long reads gain on the log.
 pub(crate) const READ_BYTES_MIN: u64 = 2 << 20;
+
+/// The bytes that readers who are behind may read for each new byte of the log, however busy the
+/// disk is. It lets two of them gain on the writers.
+pub(crate) const READ_PACE: u64 = 4;
 
 /// The time for which a node keeps in memory the entries that an archiver will ask for next, after
 /// its last request. An archiver asks several times in this period. The size of the store's entry

@@ -82,9 +82,6 @@ impl Node {
             _ => None,
         };
         let is_heartbeat = matches!(message, Message::Heartbeat { .. });
-        if matches!(message, Message::ReadIndex { .. }) {
-            self.replica.peer_reads.client_asked(self.replica.clock.now_us);
-        }
         self.step(from, message, &checked);
         self.replica.snapshot_handler().begin_catch_up(from);
         if let Some((term, commit_index)) = leader_commit
@@ -248,6 +245,9 @@ impl Node {
         self.replica.timing.ponged(peer, took_us, timings, now_us);
         if self.replica.announcements.is_accepted(peer) {
             self.replica.raft.peer_reported(peer, timings.log);
+            if let Some(log) = timings.log {
+                self.replica.snapshot_handler().peer_reported(peer, log.last.index);
+            }
         }
         self.replica.wall_clock.heard(peer, timings.wall_ms, took_us, now_us);
     }

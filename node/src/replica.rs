@@ -17,6 +17,7 @@ pub(crate) mod repair; // scrubs, repairs and refills
 pub(crate) mod roster; // the members, for a node without its log
 mod samples; // the last durations of syncs or round trips
 mod scheduler; // who uses the disk next
+mod slow_members; // followers that are slower than the writers
 mod snapshots; // taking, sending and receiving snapshots
 mod succession; // when a leader hands over, and to whom
 mod timing; // measured timeouts
@@ -37,6 +38,7 @@ use raft::{
 use read_for_peers::PeerReads;
 use repair::Repairs;
 use scheduler::Scheduler;
+use slow_members::SlowMembers;
 use snapshots::Snapshots;
 use succession::Succession;
 use timing::Timing;
@@ -73,6 +75,7 @@ pub struct Replica {
     pub(crate) peer_reads: PeerReads,
     log_readers: LogReaders,
     pub(crate) snapshots: Snapshots,
+    slow_members: SlowMembers,
     /// The last measurement of a nearly full disk. `None` if there is plenty of space, or it is
     /// unknown.
     space: Option<Space>,
@@ -156,6 +159,7 @@ impl Replica {
             scheduler: Scheduler::default(),
             peer_reads: PeerReads::default(),
             log_readers: LogReaders::default(),
+            slow_members: SlowMembers::default(),
             snapshots: Snapshots::new(now_us),
             space: None,
             files_measured_us: 0,
@@ -191,7 +195,8 @@ impl Replica {
         self.adapt_timeouts(ticks);
         self.run_clock_if_serving();
         self.raft.tick(ticks);
-        self.snapshots.tick(self.may_fill_links());
+        self.snapshots.tick();
+        self.check_slow_members();
         self.ticks_without_leader = if self.raft.leader().is_some() {
             0
         } else {
@@ -334,7 +339,9 @@ impl Replica {
             kind,
         };
         self.clock.entry(header.time_ms);
-        self.snapshots.charge_catch_ups(raft::ENTRY_HEADER_LEN + payload.len());
+        let len = (raft::ENTRY_HEADER_LEN + payload.len()) as u64;
+        self.snapshots.sender.log_grew(len);
+        self.slow_members.written_bytes += len;
         self.store.stage(entry.index, &[&header.encode(), payload]);
     }
 
@@ -454,6 +461,7 @@ impl Replica {
         self.saved_us = self.clock.now_us;
         self.scheduler.is_jobs_turn = true;
         self.snapshot_handler().pace_snapshot();
+        self.peer_reads.written_bytes += self.store.last_batch_len();
         self.raft.saved(id);
         self.record_applied();
     }

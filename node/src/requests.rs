@@ -108,11 +108,6 @@ impl Node {
             caller,
             hold,
         };
-        // Monitors and archivers never stop asking, and nobody waits for them.
-        if !matches!(request, Request::Status | Request::Members | Request::Read(Query::Log { .. }))
-        {
-            self.replica.peer_reads.client_asked(id.received_us);
-        }
         let answer = match request {
             // Monitoring must work on an overloaded or excluded node, too.
             Request::Status | Request::Members => self.serve(id, request),

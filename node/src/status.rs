@@ -136,7 +136,7 @@ impl Node {
                     labels_ahead_ms: replica.labels_ahead_ms(),
                     is_time_disputed: replica.wall_clock.is_disputed,
                     avoids_leading: config.avoids_leading,
-                    slows_writers_for: replica.snapshots.slows_writers_for(),
+                    slow_member: replica.slow_member(),
                 },
                 integrity: replica.log_integrity(),
                 disk: DiskStatus {

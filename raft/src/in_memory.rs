@@ -3,9 +3,10 @@
 //! Raft sends only those. If a follower needs others, raft says so, and the caller reads them when
 //! it has the time. So a follower that is far behind cannot keep the leader at its disk.
 
-use core::ops::Range;
+use alloc::sync::Arc;
 
-use crate::progress::NextMessage;
+use crate::entry::EntryMeta;
+use crate::progress::{NextMessage, Progress};
 use crate::raft::Raft;
 use crate::replication::{Voters, window_max};
 use crate::types::{Index, NodeId};
@@ -15,29 +16,36 @@ use crate::types::{Index, NodeId};
 pub struct InMemory {
     /// The index from which all entries are in memory.
     pub newest_from: Index,
-    /// A range of older entries that the caller has read back from disk.
-    pub loaded: Range<Index>,
+    /// Consecutive older entries that the caller has read back from disk. They may be retained.
+    pub loaded: Arc<[EntryMeta]>,
 }
 
 impl InMemory {
     /// Whether the entry at this index is in memory.
     pub fn contains(&self, index: Index) -> bool {
-        self.newest_from <= index || self.loaded.contains(&index)
+        self.newest_from <= index || self.loaded(index).is_some()
+    }
+
+    /// Returns the entry at this index if it was read back from disk.
+    pub(crate) fn loaded(&self, index: Index) -> Option<EntryMeta> {
+        let offset = index.0.checked_sub(self.loaded.first()?.index.0)?;
+        self.loaded.get(usize::try_from(offset).ok()?).copied()
     }
 }
 
 impl Raft {
     /// Sets which entries are in memory. The appends of [`Raft::take_ready`] contain no others.
     pub fn set_in_memory(&mut self, in_memory: InMemory) {
-        self.in_memory = in_memory;
+        let newest_from = in_memory.newest_from.max(self.log.retained_index().next());
+        self.in_memory = InMemory { newest_from, ..in_memory };
     }
 
     /// Returns the followers that could take entries now if those were in memory, each with the
     /// first one that it lacks. A follower is listed only once the leader has found the index at
     /// which their logs agree.
     pub fn awaited_entries(&self) -> impl Iterator<Item = (NodeId, Index)> {
-        self.progress().filter_map(|(peer, progress)| {
-            let max = window_max(&self.config, self.timeouts.slowness(peer));
+        let max = window_max(&self.config);
+        self.progress().filter_map(move |(peer, progress)| {
             let is_awaited = progress.is_replicating()
                 && !self.in_memory.contains(progress.next_index())
                 && progress.sending(self.log.last_index(), max) == NextMessage::Entries;
@@ -49,9 +57,12 @@ impl Raft {
     /// leader has no majority without those that need old entries from disk, or a snapshot.
     pub fn commits_await_catch_up(&self) -> bool {
         !self.is_majority(Voters::All, |peer, timeout| {
-            peer.could_lead(timeout)
-                && peer.is_replicating()
-                && self.in_memory.newest_from <= peer.next_index()
+            peer.could_lead(timeout) && self.gets_newest(peer)
         })
+    }
+
+    /// Whether a follower is connected, and needs neither a snapshot nor old entries from disk.
+    pub(crate) fn gets_newest(&self, peer: &Progress) -> bool {
+        peer.is_replicating() && self.in_memory.newest_from <= peer.next_index()
     }
 }

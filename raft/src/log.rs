@@ -2,12 +2,14 @@
 //! disk.
 //!
 //! ```text
-//!   base        stable          saving             last
-//!    |  on disk   |  in the save  |  not yet in one  |
+//!   base       retained    stable          saving             last
+//!    | terms only |  on disk  |  in the save  |  not yet in one  |
 //! ```
 //! Truncation lowers all marks. So a finished save cannot mark entries as stable that were
 //! overwritten while it ran: `saving` is below them, and the new entries belong to the next save.
 //! Compaction raises the base, never beyond `stable`; a snapshot covers the dropped entries.
+//! It also covers the *retained* ones, which stay on disk only for followers that are behind, and
+//! take no memory here.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -24,9 +26,11 @@ pub struct LogPositions {
     /// The entry just before the log's first one: the last that was compacted, or index 0 of term
     /// 0 if none was.
     base: EntryId,
+    /// The last retained entry, or the base if there is none.
+    retained: Index,
     terms: Terms,
-    /// Length and kind of each entry in the log. A log may have a million, so their indexes and
-    /// terms are not repeated here.
+    /// Length and kind of each entry after `retained`. A log may have a million, so their indexes
+    /// and terms are not repeated here.
     payloads: VecDeque<PayloadMeta>,
     /// The last entry on disk.
     stable: Index,
@@ -49,6 +53,7 @@ impl LogPositions {
         let payloads = VecDeque::with_capacity(entries.len());
         let mut log = LogPositions {
             base,
+            retained: base.index,
             terms: Terms::new(base),
             payloads,
             stable: base.index,
@@ -72,9 +77,14 @@ impl LogPositions {
         self.base.index.next()
     }
 
+    /// Returns the last entry of which only the term is known, or the base if none is retained.
+    pub fn retained_index(&self) -> Index {
+        self.retained
+    }
+
     /// Returns the index of the last entry.
     pub fn last_index(&self) -> Index {
-        Index(self.base.index.0 + self.payloads.len() as u64)
+        Index(self.retained.0 + self.payloads.len() as u64)
     }
 
     /// Returns the id of the last entry, or that of the last compacted entry if the log is empty.
@@ -99,15 +109,15 @@ impl LogPositions {
         (self.base.index..=self.last_index()).contains(&index).then(|| self.terms.at(index))
     }
 
-    /// Returns the metadata of the entry at `index`, if the log has it.
+    /// Returns the metadata of the entry at `index`, if the log has it and it is not retained.
     pub fn meta(&self, index: Index) -> Option<EntryMeta> {
         let &PayloadMeta { payload_len, kind } = self.payloads.get(self.offset(index)?)?;
         Some(EntryMeta { index, term: self.terms.at(index), payload_len, kind })
     }
 
-    /// Returns the entries from `first` on, or all if `first` was compacted.
+    /// Returns the entries from `first` on, without those that are compacted or retained.
     pub fn from(&self, first: Index) -> impl Iterator<Item = EntryMeta> {
-        (first.max(self.first_index()).0..=self.last_index().0)
+        (first.max(self.retained.next()).0..=self.last_index().0)
             .map(|index| self.meta(Index(index)).expect("it is in the log"))
     }
 
@@ -161,21 +171,28 @@ impl LogPositions {
     }
 
     /// Removes all entries up to `to` from the front of the log, and remembers the id of the last
-    /// one as `base`. The amortised cost is proportional to what it removes.
+    /// one as `base`.
     pub(crate) fn compact(&mut self, to: Index) {
-        assert!(to <= self.stable, "cannot compact to {to}: only {} is on disk", self.stable);
         let Some(term) = self.term_at(to) else {
             panic!("cannot compact to {to}: the base is {}", self.base)
         };
-        let count = usize::try_from(to.0 - self.base.index.0).expect("the entries are in memory");
+        self.retain(to);
+        self.terms.forget_below(to);
+        self.base = EntryId { index: to, term };
+    }
+
+    /// Forgets all about the entries up to `to` but their terms. The amortised cost is proportional
+    /// to what it forgets.
+    pub(crate) fn retain(&mut self, to: Index) {
+        assert!(to <= self.stable, "cannot compact to {to}: only {} is on disk", self.stable);
+        let Some(count) = self.offset(to).map(|offset| offset + 1) else { return };
         self.payloads.drain(..count);
         // A ring would in time use all of its spare memory. But shrinking moves the rest, so it
         // must be rare.
         if count > self.payloads.len() / 4 {
             self.payloads.shrink_to_fit();
         }
-        self.terms.forget_below(to);
-        self.base = EntryId { index: to, term };
+        self.retained = to;
     }
 
     /// Returns the entries that must be written to disk next, and marks them as being written.
@@ -194,15 +211,16 @@ impl LogPositions {
     /// Hashes the log's content, but not its layout in memory, for
     /// [`Raft::hash_without_clocks`](crate::Raft::hash_without_clocks).
     pub(crate) fn hash_content(&self, hasher: &mut impl Hasher) {
-        let LogPositions { base, terms: _, payloads, stable, saving, unsaved_bytes: _ } = self;
-        (base, payloads.len(), stable, saving).hash(hasher);
+        let LogPositions { base, retained, terms: _, payloads, stable, saving, unsaved_bytes: _ } =
+            self;
+        (base, retained, payloads.len(), stable, saving).hash(hasher);
         for entry in self.from(self.first_index()) {
             entry.hash(hasher);
         }
     }
 
     fn offset(&self, index: Index) -> Option<usize> {
-        index.0.checked_sub(self.base.index.0 + 1).and_then(|offset| usize::try_from(offset).ok())
+        index.0.checked_sub(self.retained.0 + 1).and_then(|offset| usize::try_from(offset).ok())
     }
 }
 
@@ -301,6 +319,17 @@ mod tests {
         let mut log = log((0, 0), &[1; 1000]);
         log.compact(Index(900));
         assert!(log.payloads.capacity() * size_of_val(&log.payloads[0]) <= 100 * 8);
+    }
+
+    #[test]
+    fn retained_entries_keep_their_terms_and_take_no_memory() {
+        let mut log = log((0, 0), &[[1; 500], [2; 500]].concat());
+        log.retain(Index(900));
+        log.compact(Index(100));
+        assert!(log.payloads.capacity() <= 100);
+        assert_eq!((log.first_index(), log.last_index()), (Index(101), Index(1000)));
+        assert_eq!(log.last_at_or_before(Index(800), Term(1)), Some(meta(500, 1).id()));
+        assert_eq!([900, 901].map(|index| log.meta(Index(index))), [None, Some(meta(901, 2))]);
     }
 
     #[test]

@@ -20,6 +20,8 @@ use crate::types::Index;
 pub struct Progress {
     /// The index up to which the follower has the leader's entries on disk.
     match_index: Index,
+    /// The length of all pipelined entries that the follower has acknowledged.
+    acknowledged_bytes: u64,
     /// The next entry to send.
     next_index: Index,
     state: ReplicationState,
@@ -128,6 +130,7 @@ impl Progress {
     pub(crate) fn new(next_index: Index, now: u64) -> Progress {
         Progress {
             match_index: Index(0),
+            acknowledged_bytes: 0,
             next_index,
             state: ReplicationState::Probe(Probe::Due),
             last_heard: now,
@@ -146,6 +149,12 @@ impl Progress {
     /// Returns the index up to which the follower has the leader's entries on disk.
     pub fn match_index(&self) -> Index {
         self.match_index
+    }
+
+    /// Returns how many bytes of entries the follower has acknowledged to this leader, apart from
+    /// those in probes.
+    pub fn acknowledged_bytes(&self) -> u64 {
+        self.acknowledged_bytes
     }
 
     /// Returns the next entry that the leader sends.
@@ -268,6 +277,7 @@ impl Progress {
                     window.sent.pop_front_if(|append| append.last <= match_index)
                 {
                     window.bytes -= append.bytes;
+                    self.acknowledged_bytes += append.bytes as u64;
                 }
             }
         }
@@ -369,6 +379,7 @@ impl Progress {
     pub(crate) fn hash_without_clock(&self, hasher: &mut impl Hasher) {
         let Progress {
             match_index,
+            acknowledged_bytes: _,
             next_index,
             state,
             last_heard: _,

@@ -280,14 +280,14 @@ impl Raft {
     /// Whether the leader has anything to send now.
     pub(crate) fn has_leader_messages(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let is_sendable = |(peer, progress): (&NodeId, &Progress)| {
-            let max = window_max(&self.config, self.timeouts.slowness(*peer));
+        let max = window_max(&self.config);
+        let is_sendable = |progress: &Progress| {
             progress.sending_from(&self.in_memory, self.sendable_index(), max)
                 != NextMessage::Nothing
         };
         leader.heartbeat_due
             || leader.commit_update_due
-            || leader.progress.iter().any(is_sendable)
+            || leader.progress.values().any(is_sendable)
             || self.timeout_now().is_some()
     }
 
@@ -321,7 +321,7 @@ impl Raft {
                 ));
                 progress.commit_sent = progress.commit_sent.max(committed_there);
             }
-            let max = window_max(&self.config, self.timeouts.slowness(*peer));
+            let max = window_max(&self.config);
             if progress.sending(self.log.last_index(), max) == NextMessage::Offer {
                 self.outbox
                     .push((*peer, Message::InstallSnapshot { term, last_included: self.snapshot }));
@@ -546,9 +546,8 @@ impl Raft {
     }
 }
 
-pub(crate) fn window_max(config: &Config, slowness: u32) -> WindowMax {
-    let bytes = config.inflight_bytes_max.saturating_mul(slowness as usize);
-    WindowMax { appends: config.inflight_appends_max, bytes }
+pub(crate) fn window_max(config: &Config) -> WindowMax {
+    WindowMax { appends: config.inflight_appends_max, bytes: config.inflight_bytes_max }
 }
 
 /// Builds the next append for a follower, up to the entry `last`, and records it as sent. Returns
@@ -573,10 +572,11 @@ fn next_append(
     let mut entries = Vec::new();
     let mut bytes = 0;
     if sending == NextMessage::Entries {
-        for entry in log
-            .from(prev_index.next())
-            .take_while(|entry| entry.index <= last && in_memory.contains(entry.index))
-        {
+        let in_memory = |index| match in_memory.newest_from <= index {
+            true => log.meta(index),
+            false => in_memory.loaded(index),
+        };
+        for entry in (prev_index.next().0..=last.0).map(Index).map_while(in_memory) {
             // An entry larger than the limit is sent alone.
             if !entries.is_empty() && config.append_bytes_max < bytes + entry.encoded_len() {
                 break;

@@ -53,6 +53,17 @@ impl Raft {
         }
     }
 
+    /// Forgets the lengths and kinds of the entries up to `to`, which the snapshot must cover. They
+    /// are still sent to followers, once [`Raft::set_in_memory`] lists them as loaded.
+    ///
+    /// # Panics
+    /// If `to` is beyond the snapshot.
+    pub fn retain(&mut self, to: Index) {
+        assert!(to <= self.snapshot.index, "cannot retain {to}: the snapshot is {}", self.snapshot);
+        self.log.retain(to);
+        self.in_memory.newest_from = self.in_memory.newest_from.max(to.next());
+    }
+
     /// Returns the peers that need a snapshot from this leader. Empty on other nodes.
     pub fn peers_in_snapshot(&self) -> impl Iterator<Item = NodeId> {
         self.progress().filter(|(_, progress)| progress.needs_snapshot()).map(|(peer, _)| peer)

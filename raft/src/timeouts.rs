@@ -6,10 +6,6 @@ use alloc::vec::Vec;
 use crate::raft::Raft;
 use crate::types::NodeId;
 
-/// The largest factor by which the limit on unacknowledged bytes is raised for a slow follower. See
-/// [`Raft::peer_slowness`].
-const SLOWNESS_MAX: u32 = 4;
-
 /// How long to wait for a peer, or for a majority.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Timeout {
@@ -62,10 +58,6 @@ impl Timeouts {
         let ticks = self.measured(leader).map_or(u32::MAX, |timeout| timeout.silence_ticks);
         ticks.clamp(self.min_ticks, self.of_majority().silence_ticks)
     }
-
-    pub(crate) fn slowness(&self, peer: NodeId) -> u32 {
-        (self.of_peer(peer).save_ticks / self.min_ticks).min(SLOWNESS_MAX)
-    }
 }
 
 impl Raft {
@@ -92,13 +84,6 @@ impl Raft {
     /// long.
     pub fn election_ticks(&self) -> u32 {
         self.timeouts.of_majority().save_ticks
-    }
-
-    /// Returns this peer's timeout as a multiple of the configured election timeout, from 1 to 4.
-    /// The limit on unacknowledged bytes for the peer is multiplied by it, so that slow syncs and
-    /// round trips do not cut its throughput.
-    pub fn peer_slowness(&self, peer: NodeId) -> u32 {
-        self.timeouts.slowness(peer)
     }
 
     /// Returns how long to wait for this peer. It is never less than for a majority.

@@ -71,11 +71,6 @@ impl Sessions {
         Some(slot)
     }
 
-    /// Returns whether all writes have to use one session.
-    pub(super) fn is_held(&self) -> bool {
-        self.held
-    }
-
     /// Returns the highest index that any node is known to have applied.
     pub(super) fn known_index(&self) -> Index {
         self.known_index

@@ -1,6 +1,5 @@
 //! Decides the outcome of requests: what a reply or its absence means.
 
-use wire::limits::SESSION_WINDOW;
 use wire::{BusyReason, Query, RejectedReason, Reply, WriteError, WriteOutcome};
 
 use super::latency::Latency;
@@ -139,9 +138,6 @@ impl Core {
                     // Then ask the same server again: others would only name it.
                     let weight = 1 + (pending.sent_len / PAUSE_LEN) as u64;
                     self.pause(number, weight);
-                    if reason == BusyReason::CatchingUp {
-                        self.let_others_pass(number);
-                    }
                 }
             }
             (Request::Write(_), Reply::SessionExpired) => {
@@ -363,22 +359,6 @@ impl Core {
         pending.phase =
             Phase::Pausing { until_us: if is_too_late { pending.deadline_us } else { until_us } };
         self.timers.set(number, pending);
-    }
-
-    /// Stops counting a write that the leader has throttled towards the limits on writes in flight,
-    /// so that it does not block smaller writes that the leader still accepts. It keeps its
-    /// sequence number, and later writes get a new session.
-    fn let_others_pass(&mut self, number: RequestNumber) {
-        // A long queue is better held back here than refused again and again by the leader.
-        if self.sessions.is_held() || SESSION_WINDOW < self.requests.len() as u64 {
-            return;
-        }
-        let Some(pending) = self.requests.get_mut(&number) else { return };
-        self.window_len -= std::mem::take(&mut pending.sent_len);
-        if let Some(slot) = pending.slot {
-            self.sessions.retire(slot.session);
-        }
-        self.dequeue();
     }
 
     /// Moves a write to a new session, because its old one was evicted before any attempt could

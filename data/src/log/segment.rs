@@ -25,7 +25,7 @@
 
 use std::{fmt, io};
 
-use crc32c::crc32c;
+use crc32c::{crc32c, crc32c_append};
 use raft::ClusterId;
 
 use crate::checksum::BatchLocation;
@@ -35,7 +35,7 @@ use crate::disk::{
 use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{
-    BLOCK_LEN, SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX,
+    BLOCK_LEN, READ_LEN_MAX, SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX,
 };
 use crate::log::batch::{self, BatchFields};
 use crate::log::salt::Salt;
@@ -204,14 +204,15 @@ impl Segment {
     }
 }
 
-/// The location and checksum of a log entry on disk. It has only 16 bytes, because there is one for
-/// each entry of the log.
+/// The location and checksum of a log entry on disk, or of several adjacent ones. It has only 16
+/// bytes, because there is one for each entry of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     segment: u32,
     offset: u32,
     pub(crate) len: u32,
-    /// The CRC-32C of the encoded entry, which is checked when the entry is read back.
+    /// The CRC-32C of the encoded entry, which is checked when the entry is read back. Those of
+    /// further entries are chained to it.
     pub(crate) crc: u32,
 }
 
@@ -228,6 +229,22 @@ impl Place {
         }
     }
 
+    /// Adds the entry at `next`, unless it is not adjacent or one read could not fetch them all.
+    pub(crate) fn try_extend(&mut self, next: Place) -> bool {
+        let fits = (self.segment, self.offset + self.len) == (next.segment, next.offset)
+            && (self.len + next.len) as usize <= READ_LEN_MAX;
+        if fits {
+            self.len += next.len;
+            self.crc = chain(self.crc, next.crc);
+        }
+        fits
+    }
+
+    /// Whether these are the encoded entries that were written here.
+    pub(crate) fn has<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) -> bool {
+        entries.map(crc32c).reduce(chain) == Some(self.crc)
+    }
+
     pub(crate) fn segment(&self) -> SegmentName {
         SegmentName(u64::from(self.segment))
     }
@@ -242,6 +259,11 @@ impl Place {
         let start = (self.offset - first.offset) as usize;
         start..start + self.len as usize
     }
+}
+
+/// Adds the checksum of an entry to that of the entries before it.
+fn chain(before: u32, next: u32) -> u32 {
+    crc32c_append(before, &next.to_le_bytes())
 }
 
 /// Length of new segments for a log of at most `log_bytes_max`.

@@ -1,11 +1,15 @@
 //! Snapshots, compaction of the log, and installation of a received snapshot. Part of [`Store`].
 //!
-//! **Compaction.** The *base* is the entry before the first that can be read. `compact` raises it,
+//! **Compaction.** The *base* is the entry before the first that a start needs. `compact` raises it,
 //! never beyond the newest snapshot. A segment is deleted, or kept for recycling, when all its
 //! entries are at or below the base, oldest first, with a sync of the directory each time. The
 //! current segment always stays, and every batch repeats the hard state, so nothing is lost with
 //! the deleted ones. After a restart the log begins with the first remaining entry, which may be
 //! below the old base.
+//!
+//! **Retention.** `retain` raises the base, too, but the entries can be read until `compact` drops
+//! them: see `log::retained`. Instead of deleting their segments, `trim_slice` makes `promised` name
+//! a later first segment. So a start takes them for leftovers, as every earlier version does.
 //!
 //! **Installation.** A snapshot from the leader replaces a log that does not have the snapshot's
 //! last entry. First the snapshot is completed, synced and renamed. Then a *base batch* makes the
@@ -23,6 +27,7 @@ use crate::disk::garbage::Garbage;
 use crate::error::StoreError;
 use crate::limits::{TRIM_LATE_SEGMENTS, TRIM_LATE_SNAPSHOTS, TRIM_PACE, TRIM_SLICE_LEN};
 use crate::log::batch::{self, BatchFields};
+use crate::log::retained::{LogSize, Retained};
 use crate::log::segment::{LOG_DIR, SegmentName};
 use crate::snapshot::files::{Unfinished, store_error};
 use crate::snapshot::parity::PARITY;
@@ -271,14 +276,56 @@ impl Store {
     ///
     /// If `to` is beyond the newest snapshot or the written entries.
     pub fn compact(&mut self, to: Index) -> Result<(), StoreError> {
-        self.ensure_not_poisoned()?;
+        let needed_before = self.oldest_needed();
+        if to < self.base.index {
+            self.retained.compact(to);
+        } else {
+            self.retained = Retained::default();
+        }
+        self.released_count += self.oldest_needed().0 - needed_before.0;
+        self.raise_base(to);
+        self.ensure_not_poisoned()
+    }
+
+    /// Leaves the entries up to `to` on disk only for readers that are behind. They take no memory
+    /// of their own any more, and a restart drops them.
+    ///
+    /// # Panics
+    ///
+    /// If `to` is beyond the newest snapshot or the written entries.
+    pub fn retain(&mut self, to: Index) {
+        for (index, place) in (self.base.index.next().0..=to.0).zip(&self.places) {
+            self.retained.push(Index(index), *place);
+        }
+        self.raise_base(to);
+        self.evict(to);
+    }
+
+    /// Returns the size of the entries after `index` that the newest snapshot covers, or of all
+    /// that it covers if `index` is compacted. `index` must be before the first entry that a start
+    /// needs. Only the retained entries count with their padding.
+    pub fn covered_size_after(&self, index: Index) -> LogSize {
+        let LogSize { entry_bytes, disk_bytes } = self.retained.size_from(index.next());
+        LogSize {
+            entry_bytes: entry_bytes + self.below_snapshot_bytes,
+            disk_bytes: disk_bytes + self.below_snapshot_bytes,
+        }
+    }
+
+    /// Returns the disk space that the retained entries take.
+    pub fn retained_bytes(&self) -> u64 {
+        self.retained.size_from(Index(0)).disk_bytes
+    }
+
+    /// Forgets the places of the entries up to `to`, if they are still known.
+    fn raise_base(&mut self, to: Index) {
         let covered = self.snapshot_index().min(self.written_last());
         assert!(
-            to <= covered,
+            to <= covered.max(self.base.index),
             "a base of {to}, which is more than the newest snapshot covers of the log, {covered}"
         );
         if to <= self.base.index {
-            return Ok(());
+            return;
         }
         let end = self.position(to) + 1;
         let bytes: u64 = self.places.drain(..end).map(|place| u64::from(place.len)).sum();
@@ -290,7 +337,6 @@ impl Store {
         self.below_snapshot_bytes -= bytes;
         self.base = EntryId { index: to, term: self.terms.at(to) };
         self.terms.forget_below(to);
-        Ok(())
     }
 
     /// Turns on the recycling of unneeded segments, which are then kept up to this total length and
@@ -365,6 +411,7 @@ impl Store {
             || !self.snapshots.garbage.is_empty()
             || self.may_delete_set_aside()
             || self.oldest < self.oldest_needed()
+            || self.first_for_start() < self.oldest_placed()
             || self.snapshots.removable().is_some();
         unneeded || self.free.count() > self.free_count_max()
     }
@@ -372,10 +419,18 @@ impl Store {
     /// Returns whether deleting unneeded files is urgent, because the disk is full or the calls
     /// of `trim_slice` do not keep up.
     pub fn trim_is_urgent(&self) -> bool {
+        self.is_disk_full() || self.trim_falls_behind()
+    }
+
+    /// Returns whether files become unneeded faster than `trim_slice` deletes them.
+    pub fn trim_falls_behind(&self) -> bool {
         // A small log may get small snapshots faster than they are deleted.
-        self.is_disk_full()
-            || self.oldest.0 + TRIM_LATE_SEGMENTS < self.oldest_needed().0
+        TRIM_LATE_SEGMENTS + self.released_count < self.unneeded_count()
             || self.snapshots.removable_count() > TRIM_LATE_SNAPSHOTS
+    }
+
+    fn unneeded_count(&self) -> u64 {
+        self.oldest_needed().0 - self.oldest.0
     }
 
     /// Deletes an unneeded file, or a slice of a large one. The first calls after a new snapshot
@@ -408,7 +463,9 @@ impl Store {
                     store.snapshots.forget(last);
                     snapshot_path(last)
                 }
-                None if store.may_delete_set_aside() => store.repairs.set_aside.remove(0),
+                None if store.may_delete_set_aside() && !store.trim_falls_behind() => {
+                    store.repairs.set_aside.remove(0)
+                }
                 None if store.free.count() > store.free_count_max() => {
                     let is_urgent = store.is_disk_full();
                     let failed = |source| StoreError::Io {
@@ -421,9 +478,15 @@ impl Store {
                     store.expect_sync(LOG_DIR, "removing");
                     return Ok(());
                 }
+                None if store.unneeded_count() == 0 => {
+                    let first = store.oldest_placed();
+                    store.change_record(|promised| promised.first = first);
+                    return Ok(());
+                }
                 None => {
                     let name = store.oldest;
                     store.oldest = name.next();
+                    store.released_count = store.released_count.min(store.unneeded_count());
                     // A segment that may be damaged is not recycled.
                     let is_wanted = store.free.count() < store.free_count_max()
                         && store.repairs.segment < Some(name);
@@ -448,7 +511,17 @@ impl Store {
 
     /// Returns the first segment that holds an uncompacted entry, or else the current segment.
     fn oldest_needed(&self) -> SegmentName {
+        self.retained.first_segment().unwrap_or(self.oldest_placed())
+    }
+
+    /// Returns the first segment that holds an entry after the base, or else the current segment.
+    fn oldest_placed(&self) -> SegmentName {
         self.places.front().map_or(self.current.header.name, |place| place.segment())
+    }
+
+    /// Returns the first segment that a start would read.
+    pub(super) fn first_for_start(&self) -> SegmentName {
+        self.oldest.max(self.promised.first)
     }
 
     /// Encoded length of the hard state and of the written entries after the newest snapshot.
@@ -459,7 +532,7 @@ impl Store {
     /// Encoded length of the hard state and of all entries in the log, including those that the
     /// snapshot covers.
     pub fn held_bytes(&self) -> u64 {
-        HARD_STATE_LEN + self.entry_bytes
+        HARD_STATE_LEN + self.entry_bytes + self.retained.size_from(Index(0)).entry_bytes
     }
 
     /// The number of written entries after the newest snapshot.
@@ -511,6 +584,7 @@ impl Store {
 
     /// Makes the log in memory empty, after `base`.
     pub(super) fn reset_log(&mut self, base: EntryId) {
+        self.retained = Retained::default();
         self.base = base;
         self.terms = Terms::new(base);
         self.places.clear();

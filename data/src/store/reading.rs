@@ -8,7 +8,6 @@ use raft::{EntryId, InMemory, Index};
 use crate::disk::{Request, is_lost, salvage};
 use crate::error::StoreError;
 use crate::limits::{READ_AHEAD_LEN_MAX, READ_LEN_MAX};
-use crate::log::cache::Cache;
 use crate::log::segment::Place;
 use crate::snapshot::files::store_error;
 use crate::snapshot::snapshot_path;
@@ -28,8 +27,10 @@ pub(super) struct Read {
 
 #[derive(Debug)]
 pub(super) enum Purpose {
-    /// The entries from `first` on, which lie at these places of one segment.
+    /// The entries from `first` on, which lie at these places of one segment. The first place has
+    /// the entry `wanted`.
     Entries {
+        wanted: Index,
         first: Index,
         places: Vec<Place>,
     },
@@ -130,7 +131,7 @@ impl Store {
     pub fn in_memory(&self) -> InMemory {
         let newest = self.cache.indexes();
         let newest_from = if newest.is_empty() { self.last_index().next() } else { newest.start };
-        InMemory { newest_from, loaded: self.loaded.indexes() }
+        InMemory { newest_from, loaded: self.loaded.metas() }
     }
 
     /// Starts to read at most `len_max` bytes of a complete snapshot's file, from `offset` on.
@@ -207,12 +208,12 @@ impl Store {
             })
         };
         match purpose {
-            Purpose::Entries { first, places } => {
+            Purpose::Entries { wanted, first, places } => {
                 let mut bytes = salvaged(self, result).map_err(failed)?;
                 // As in recovery, a truncation that has removed only zeros is harmless.
                 bytes.resize(span_len(&places), 0);
-                load(&mut self.loaded, first, &places, &bytes);
-                self.check_loaded(first);
+                self.loaded.replace(first, &places, &bytes);
+                self.check_loaded(wanted);
                 Ok(())
             }
             Purpose::Scrub => {
@@ -243,7 +244,7 @@ impl Store {
     }
 
     fn assert_present(&self, first: Index, last: Index) {
-        let base = self.base.index;
+        let base = self.first_index().prev();
         let end = self.last_index();
         assert!(
             base < first && last <= end,
@@ -277,39 +278,53 @@ impl Store {
             if store.cached_entry(index).is_some() {
                 return Ok(());
             }
-            let place = |index| store.places[store.position(index)];
-            let first = place(index);
-            let later = (index.0 + 1..=last.0)
-                .map(Index)
-                .take_while(|index| store.cache.get(*index).is_none())
-                .map(place);
-            let near = later.take_while(|later| {
+            if index <= store.base.index {
+                store.coverage.mark("retained entries are read");
+            }
+            let mut places = store.places_from(index, last);
+            let (first_index, first) = places.next().expect("the entry is in the log");
+            let near = places.map(|(_, place)| place).take_while(|later| {
                 later.segment() == first.segment() && later.range_from(&first).end <= len_max
             });
             let places: Vec<Place> = std::iter::once(first).chain(near).collect();
             let len = span_len(&places);
             if let Some(bytes) = store.replay_cache.get(first.segment(), first.offset(), len) {
-                load(&mut store.loaded, index, &places, bytes);
+                store.loaded.replace(first_index, &places, bytes);
                 store.check_loaded(index);
                 return Ok(());
             }
-            let purpose = Purpose::Entries { first: index, places };
+            let purpose = Purpose::Entries { wanted: index, first: first_index, places };
             store.start_read(first.segment().path(), first.offset(), len as u64, purpose)
         })
+    }
+
+    /// Returns the places of the entries from `index` to `last` that are only on disk, each with
+    /// its first entry. That of a retained entry may begin earlier.
+    fn places_from(&self, index: Index, last: Index) -> impl Iterator<Item = (Index, Place)> {
+        let retained = (index <= self.base.index).then(|| self.retained.runs_from(index));
+        let others = (index.max(self.base.index.next()).0..=last.0)
+            .map(Index)
+            .take_while(move |later| *later == index || self.cache.get(*later).is_none())
+            .map(|index| (index, self.places[self.position(index)]));
+        retained.into_iter().flatten().chain(others)
+    }
+
+    fn place_of(&self, index: Index) -> Place {
+        self.places_from(index, index).next().expect("the entry is in the log").1
     }
 
     /// Notes for the repair that an entry is damaged, if it has just been read in vain.
     fn check_loaded(&mut self, index: Index) {
         // It may have been compacted while it was read.
-        if self.base.index < index && self.loaded.get(index).is_none() {
+        if self.first_index() <= index && self.loaded.get(index).is_none() {
             let damage = self.corrupt(index).to_string();
             self.repairs.entry = self.repairs.entry.max(index);
-            self.repairs.found_in_log(self.places[self.position(index)].segment(), damage);
+            self.repairs.found_in_log(self.place_of(index).segment(), damage);
         }
     }
 
     fn corrupt(&self, index: Index) -> StoreError {
-        let place = self.places[self.position(index)];
+        let place = self.place_of(index);
         StoreError::Corrupt { segment: place.segment(), offset: place.offset(), index }
     }
 }
@@ -317,17 +332,4 @@ impl Store {
 /// Returns the number of bytes from the first of these places to the end of the last.
 fn span_len(places: &[Place]) -> usize {
     places[places.len() - 1].range_from(&places[0]).end
-}
-
-/// Replaces the content of `loaded` by the entries in `bytes`, up to the first damaged one.
-fn load(loaded: &mut Cache, first: Index, places: &[Place], bytes: &[u8]) {
-    loaded.clear();
-    for (place, index) in places.iter().zip(first.0..) {
-        match bytes.get(place.range_from(&places[0])) {
-            Some(encoded) if crc32c::crc32c(encoded) == place.crc => {
-                loaded.put(Index(index), &[encoded])
-            }
-            _ => break,
-        }
-    }
 }

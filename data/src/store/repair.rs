@@ -51,7 +51,8 @@ pub(crate) struct Repairs {
     pub(super) entry: Index,
     /// The identity files that could not be rewritten because the disk was full.
     lacking_copies: Vec<&'static str>,
-    /// Files of a damaged log. They stay until the new log reaches as far as the damaged one did.
+    /// Files of a damaged log, and segments that the last process has retained. They stay until the
+    /// new log reaches as far as a damaged one did.
     pub(crate) set_aside: Vec<String>,
     /// Whether the files in `set_aside` may be deleted early, because the new log needs their disk
     /// space.
@@ -231,20 +232,21 @@ impl Store {
     pub fn scrub_slice(&mut self) -> Result<bool, StoreError> {
         self.step(|store| {
             let newest = store.snapshot().map(|newest| newest.meta.last);
+            let first = store.first_for_start();
             let mut scrub = store.repairs.scrub.take().unwrap_or_else(|| Scrub {
                 copied_files: &Repairs::COPIED_FILES,
                 snapshot: newest.map(|last| SnapshotCheck {
                     last,
                     decoder: SnapshotDecoder::new(store.identity.cluster_id),
                 }),
-                segment: SegmentCheck::new(store.oldest),
+                segment: SegmentCheck::new(first),
                 end_segment: store.current.header.name,
                 end_offset: store.used,
             });
             // Files may have been replaced since the last slice.
             scrub.snapshot.take_if(|check| Some(check.last) != newest);
-            if scrub.segment.name < store.oldest {
-                scrub.segment = SegmentCheck::new(store.oldest);
+            if scrub.segment.name < first {
+                scrub.segment = SegmentCheck::new(first);
             }
             let (path, offset, len) = if let Some(path) = scrub.copied_files.first() {
                 ((*path).to_owned(), 0, Repairs::COPY_LEN_MAX)

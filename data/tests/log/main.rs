@@ -11,6 +11,7 @@ mod lab_cases; // rows T-60 to T-63, T-65 and T-69
 mod rebuilding; // single blocks from parity, and cuts
 mod recycling; // segments in the files of older ones
 mod repairs; // damage that a log survives
+mod retained; // entries that stay for readers who are behind
 mod running; // reading, sealing, rolling, failing
 mod snapshot_crashes; // any crash at any step of those
 mod snapshot_model; // a disk with snapshots, and the model that it is compared with

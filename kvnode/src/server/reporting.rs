@@ -37,14 +37,9 @@ impl Server {
                         self.node.name_of(*from)
                     );
                 }
-                Event::WritesSlowed { peer } => tracing::warn!(
-                    "slowing large and frequent writes until {} has caught up: check its disk and \
-                     network, or stop it",
-                    self.node.name_of(*peer)
-                ),
                 Event::TooSlow { peer } => tracing::warn!(
-                    "{} is too slow to catch up, and starts again with a newer snapshot: it needs \
-                     a faster disk or link",
+                    "{} is slower than the writers, and falls ever further behind: it needs a \
+                     faster disk or link",
                     self.node.name_of(*peer)
                 ),
                 Event::AvoidsLeading { to } => tracing::info!(

@@ -33,6 +33,7 @@ impl Replica {
             return Ok(());
         }
         let free = self.store.disk_free_bytes().unwrap_or(u64::MAX);
+        self.snapshot_handler().fit_retained(free, state)?;
         let snapshot = self.snapshot_policy().next_snapshot_len(state);
         let segment = self.segment_len();
         if !(Space { free, usable: free, segment }).is_full(snapshot) {

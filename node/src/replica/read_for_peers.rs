@@ -5,25 +5,17 @@ use data::StoreError;
 use raft::{Index, NodeId};
 
 use crate::config::MaxLogBytes;
-use crate::limits::{LINK_IDLE_US, READ_BYTES_MIN};
+use crate::limits::{INFLIGHT_BYTES_MAX, READ_BYTES_MIN, READ_PACE};
 use crate::replica::Replica;
 use crate::state::State;
 
 /// The state of a node's reads for others.
 #[derive(Default)]
 pub(crate) struct PeerReads {
-    /// The time from which the links to peers count as idle: `LINK_IDLE_US` after the last request
-    /// of a client.
-    link_idle_from_us: u64,
+    /// The bytes by which the log has grown since the last read.
+    pub(super) written_bytes: u64,
     /// The reader that has had the last turn.
     last: Option<Reader>,
-}
-
-impl PeerReads {
-    /// Notes a request of a client, at this node or at a follower.
-    pub(crate) fn client_asked(&mut self, now_us: u64) {
-        self.link_idle_from_us = now_us + LINK_IDLE_US;
-    }
 }
 
 /// Somebody who waits for data from this node's disk.
@@ -59,21 +51,22 @@ impl Replica {
         readers.min_by_key(|reader| (Some(reader.peer()) <= last, reader.peer()))
     }
 
-    /// Whether writers wait for this reader, or soon will.
-    pub(super) fn is_awaited(&self, reader: Reader) -> bool {
-        reader.peer().is_some_and(|peer| {
-            self.raft.membership().voters.contains(&peer) && self.raft.commits_await_catch_up()
-                || self.snapshot_policy().is_short_of_credit(peer)
-        })
+    /// Whether the read for this reader must not wait: commits wait for it, or else it would not
+    /// gain on the log.
+    pub(super) fn is_overdue(&self, reader: Reader) -> bool {
+        let is_voter = |peer: NodeId| self.raft.membership().voters.contains(&peer);
+        reader.peer().is_some_and(is_voter) && self.raft.commits_await_catch_up()
+            || self.read_len() <= READ_PACE * self.peer_reads.written_bytes
     }
 
     /// Starts a read for the `next_reader`.
     pub(super) fn read_for_next_reader(&mut self) -> Result<(), StoreError> {
         let Some(reader) = self.next_reader() else { return Ok(()) };
-        self.peer_reads.last = Some(reader);
+        self.peer_reads = PeerReads { written_bytes: 0, last: Some(reader) };
+        let len = self.read_len();
         match reader {
             Reader::Follower(_, first) => self.read_entries(first),
-            Reader::Receiver(peer) => self.snapshot_handler().read_for(peer),
+            Reader::Receiver(peer) => self.snapshot_handler().read_for(peer, len),
             Reader::Archiver(first) => {
                 self.log_readers.wanted = None;
                 self.read_entries(first)
@@ -81,10 +74,16 @@ impl Replica {
         }
     }
 
-    /// Starts to read the entries from `first` on. Reads and saves alternate, so only a read that
-    /// is longer than a save gains on the log.
+    /// Starts to read the entries from `first` on.
     pub(super) fn read_entries(&mut self, first: Index) -> Result<(), StoreError> {
-        self.store.read_ahead(first, READ_BYTES_MIN.max(2 * self.store.last_batch_len()))
+        self.store.read_ahead(first, self.read_len())
+    }
+
+    /// Returns the length of a read. Reads and saves alternate, so only one that is longer than a
+    /// save gains on the log.
+    fn read_len(&self) -> u64 {
+        let paced = READ_PACE * self.store.last_batch_len();
+        paced.clamp(READ_BYTES_MIN, INFLIGHT_BYTES_MAX as u64)
     }
 
     /// Passes the bytes of a snapshot to their transfer, if a read has brought some.
@@ -95,14 +94,6 @@ impl Replica {
             let history_bytes_max = self.history_bytes_max_for(peer);
             self.snapshot_handler().part_read(peer, part, history_bytes_max, state);
         }
-    }
-
-    /// Returns whether snapshot transfers may run without a rate limit. They may if no client is
-    /// using the cluster, or if nothing can be committed before a transfer ends.
-    pub(super) fn may_fill_links(&self) -> bool {
-        let is_idle = self.peer_reads.link_idle_from_us <= self.clock.now_us
-            && self.raft.commit_index() == self.raft.log().last_index();
-        is_idle || self.raft.commits_await_catch_up()
     }
 
     /// Returns how much history a snapshot for `peer` may have, by that peer's memory. The limit of

@@ -1,8 +1,9 @@
 //! Decides who uses the disk next. It has one request at a time, and the node never waits for it.
 //!
 //! A save goes before all other *jobs*, but after each save one job may take a step, so that
-//! neither starves. Most jobs are also limited to a share of the disk's time, by a pause after each
-//! step. Only the node's own snapshot can hold back saves, because it must keep up with the log.
+//! neither starves. Jobs take turns, and most are also limited to a share of the disk's time, by a
+//! pause after each step. Only the node's own snapshot can hold back saves, because it must keep up
+//! with the log.
 
 #[cfg(test)]
 mod tests;
@@ -14,8 +15,8 @@ use crate::limits::{IDLE_SYNCS, IDLE_US, PACED_STEP_US_MAX, RECORD_BUSY_US};
 use crate::replica::Replica;
 use crate::state::State;
 
-/// The work on a node's files other than saves. Among equally urgent jobs, the first one goes
-/// first.
+/// The work on a node's files other than saves. Among equally urgent jobs, the one that has
+/// waited longest goes first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, VariantArray)]
 enum Job {
     /// Recording how far the log is synced: see `data::recovery`.
@@ -28,8 +29,7 @@ enum Job {
     Trim,
     OwnSnapshot,
     IncomingSnapshot,
-    /// Switching to the next segment. Heavy writers may need that again and again, but the jobs
-    /// before it finish while their save waits.
+    /// Switching to the next segment.
     Segment,
     /// Preparing the next segment in advance.
     Prepare,
@@ -64,6 +64,9 @@ impl Share {
 pub(crate) struct Scheduler {
     /// The time at which the pause of each share ends.
     pause_until_us: [u64; 3],
+    /// The number of steps so far, as it was after the last step of each job.
+    last_steps: [u64; Job::VARIANTS.len()],
+    step_count: u64,
     running: Option<Step>,
     /// Whether a save has ended, and no job has been offered the disk since.
     pub(super) is_jobs_turn: bool,
@@ -171,21 +174,18 @@ impl Replica {
         scheduler.is_jobs_turn = false;
         scheduler.unrecorded_since_us =
             is_behind.then_some(scheduler.unrecorded_since_us.unwrap_or(now_us));
-        let mut paced = Vec::new();
-        for &job in Job::VARIANTS {
-            match self.share_if_due(job, state) {
-                Some(share) if self.scheduler.is_paused(share, self.is_log_idle(), now_us) => {}
-                // The reach goes first, to bound its lag.
-                Some(share) if share == Share::Urgent || job == Job::Reach => {
-                    if self.try_step(job, share, state)? {
-                        return Ok(());
-                    }
-                }
-                Some(share) => paced.push((job, share)),
-                None => {}
-            }
-        }
-        for (job, share) in paced {
+        let is_log_idle = self.is_log_idle();
+        let mut due: Vec<(Job, Share)> = (Job::VARIANTS.iter())
+            .filter_map(|&job| Some((job, self.share_if_due(job, state)?)))
+            .filter(|(_, share)| !self.scheduler.is_paused(*share, is_log_idle, now_us))
+            .collect();
+        // The reach goes first, to bound its lag, and so does deleting if files would pile up.
+        let goes_first =
+            |job| job == Job::Reach || job == Job::Trim && self.store.trim_falls_behind();
+        due.sort_by_key(|&(job, share)| {
+            (!goes_first(job), share != Share::Urgent, self.scheduler.last_steps[job as usize])
+        });
+        for (job, share) in due {
             if self.try_step(job, share, state)? {
                 break;
             }
@@ -214,7 +214,7 @@ impl Replica {
             Job::Prepare => (may_need_space && store.needs_prepare()).then_some(Share::Half),
             Job::Scrub => self.is_scrub_due().then_some(Share::Tenth),
             Job::CatchUp => {
-                self.next_reader().map(|reader| urgent_or(self.is_awaited(reader), Share::Half))
+                self.next_reader().map(|reader| urgent_or(self.is_overdue(reader), Share::Half))
             }
         }
     }
@@ -247,6 +247,8 @@ impl Replica {
             Job::Scrub => self.scrub_step().map(|()| true)?,
             Job::CatchUp => self.read_for_next_reader().map(|()| true)?,
         };
+        self.scheduler.step_count += 1;
+        self.scheduler.last_steps[job as usize] = self.scheduler.step_count;
         self.scheduler.running = is_started.then_some(Step { share, began_us, spent_before });
         self.note_disk(state);
         Ok(is_started)

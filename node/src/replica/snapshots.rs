@@ -1,18 +1,19 @@
-//! Everything that a replica does with snapshots: taking, sending and receiving them, and letting
-//! a follower catch up afterwards.
+//! Everything that a replica does with snapshots: taking, sending and receiving them, and
+//! compacting the log that they cover.
 //!
 //! `Snapshots` owns the progress of these tasks. `SnapshotPolicy` decides what is due, and changes
 //! nothing. `SnapshotHandler` does the work, for which it may also change raft and the store.
 
-mod catch_up; // what a leader keeps for followers that need a snapshot
+mod catch_up; // how far the other members are
+mod compaction; // which entries stay although a snapshot covers them
 mod incoming; // a snapshot that is being received
 mod receive; // receiving a snapshot from a peer
 mod send; // sending a snapshot to a peer
-mod take; // taking snapshots of this node's own state, and compaction
+mod take; // taking snapshots of this node's own state
 
 use std::collections::BTreeMap;
 
-use catch_up::{Allowances, CatchUp};
+use catch_up::CatchUp;
 use data::limits::BLOCK_LEN;
 use data::{Store, Unfinished};
 use incoming::SnapshotReceiver;
@@ -32,11 +33,12 @@ use crate::state::State;
 #[derive(Default)]
 pub(crate) struct Snapshots {
     own: OwnSnapshot,
-    sender: SnapshotSender,
+    pub(super) sender: SnapshotSender,
     pub(crate) receiver: SnapshotReceiver,
-    /// The followers for which this leader keeps a snapshot or old entries.
+    /// The members of whose logs this node knows the end.
     catch_ups: BTreeMap<NodeId, CatchUp>,
-    allowances: Allowances,
+    /// The disk space that retained entries may take.
+    retained_bytes_max: u64,
     /// The time at which this follower next logs that it is behind, if it still is.
     report_lag_at_us: u64,
 }
@@ -80,11 +82,9 @@ impl Snapshots {
         Snapshots { report_lag_at_us: now_us + BEHIND_LOGGED_AFTER_US, ..Snapshots::default() }
     }
 
-    /// Renews the per-tick allowances for writing this node's snapshot and for sending snapshot
-    /// chunks to peers. `is_link_idle` lifts the limit on those chunks.
-    pub(super) fn tick(&mut self, is_link_idle: bool) {
+    /// Makes the next slice of this node's own snapshot due.
+    pub(super) fn tick(&mut self) {
         self.own.tick();
-        self.sender.tick(is_link_idle);
     }
 
     /// Returns the peers whose next chunk of a snapshot must be read from disk.

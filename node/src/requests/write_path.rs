@@ -205,13 +205,6 @@ impl Node {
         let reserve_bytes = self.check_memory(account, op, bytes)?;
         if self.replica.log_is_full() && !write.request.is_renewal() {
             Stop::busy(BusyReason::Log)
-        } else if !only_deletes(op)
-            && self
-                .replica
-                .snapshot_handler()
-                .pace_write(&write.request.caller.credentials.from, bytes)
-        {
-            Stop::busy(BusyReason::CatchingUp)
         } else {
             let transaction_keys = if key_count > 1 { key_count } else { 0 };
             Continue(Cost { bytes, work, transaction_keys, reserve_bytes })

@@ -333,10 +333,13 @@ const LABELS_AHEAD: Rule = Rule {
         "or, if you need no old value of any key, drop the whole history: kvcli compact now",
     ],
 };
-const SLOWS_WRITERS: Rule = Rule {
+const SLOW_MEMBER: Rule = Rule {
     severity: Severity::Warning,
-    summary: "it slows large and frequent writes until a member has caught up",
-    next: &["wait for that member, or stop it if those writes matter more: kvcli wait --all"],
+    summary: "a member is slower than the writers, and falls ever further behind",
+    next: &[
+        "give that member a faster disk or link. It catches up by itself once clients write less: \
+         kvcli wait --all",
+    ],
 };
 const SLOW_LINK: Rule = Rule {
     severity: Severity::Warning,
@@ -528,9 +531,8 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
         let seconds = details.labels_ahead_ms / 1000;
         add(&LABELS_AHEAD, Some(format!("{}: {seconds} s remain", LABELS_AHEAD.summary)));
     }
-    if let Some(peer) = node.members.iter().find(|peer| Some(peer.id) == details.slows_writers_for)
-    {
-        add(&SLOWS_WRITERS, Some(format!("{}: {}", SLOWS_WRITERS.summary, peer.name)));
+    if let Some(peer) = node.members.iter().find(|peer| Some(peer.id) == details.slow_member) {
+        add(&SLOW_MEMBER, Some(format!("{}: {}", SLOW_MEMBER.summary, peer.name)));
     }
     if setup.audit_stalled {
         add(&AUDIT_STALLED, None);

@@ -34,7 +34,8 @@ encoded! {
         RaisingLevel = 11,
         /// The leader is handing over to another member.
         HandingOver = 12,
-        /// This client writes much, and has to wait while a member catches up.
+        /// This client writes much, and has to wait while a member catches up. Only a leader of
+        /// version 0.4.0 says so.
         CatchingUp = 13,
         /// The user's share of the memory for idempotency keys is full, and the write has no
         /// `since`.

@@ -208,9 +208,8 @@ encoded! {
         pub is_time_disputed: bool,
         /// Whether the node runs with `--avoid-leading`.
         pub avoids_leading: bool,
-        /// The lagging member, if any, for whose sake this leader throttles clients that write
-        /// much, until that member has caught up.
-        pub slows_writers_for: Option<NodeId>,
+        /// A follower of this leader that is behind, and receives less than clients write.
+        pub slow_member: Option<NodeId>,
     }
 
     /// A node's progress in receiving a snapshot from its leader.
@@ -459,7 +458,7 @@ mod tests {
                     labels_ahead_ms: 5,
                     is_time_disputed: true,
                     avoids_leading: false,
-                    slows_writers_for: None,
+                    slow_member: None,
                 },
                 integrity: LogIntegrity::default(),
                 disk: DiskStatus { stalled_ms: 6, is_aio_refused: true },

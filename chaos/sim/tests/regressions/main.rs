@@ -14,6 +14,7 @@ mod leases; // outages and elections
 mod lists; // long lists beside writers
 mod overload; // more writes than a cluster can take at once
 mod requests; // writes and reads that wait
+mod retained; // the log that stays for members that are behind
 mod snapshots; // interrupted transfers, and logs that grow too long
 mod stalls; // disks that do not answer
 mod succession; // members that avoid leading

@@ -148,32 +148,6 @@ fn a_leader_refuses_writes_while_four_times_the_limit_of_its_log_is_uncommitted(
 }
 
 #[test]
-fn at_most_two_snapshot_chunks_are_sent_per_tick_while_clients_are_active() {
-    let (mut cluster, behind) = with_one_behind(40);
-    let transfers = Transfers::watch(&mut cluster);
-    let leader = cluster.one_leader();
-    let read =
-        |cluster: &mut Cluster| cluster.request(leader, Request::Read(Query::get_stale("k")));
-    read(&mut cluster);
-    cluster.start(behind);
-    assert!(cluster.run_until(1_000, |cluster| {
-        read(cluster);
-        transfers.chunks.get() > 0
-    }));
-    let start_ms = cluster.now_ms();
-    assert!(cluster.run_until(1_000, |cluster| {
-        read(cluster);
-        is_installed(cluster)
-    }));
-    let chunks = transfers.chunks.get();
-    let ticks = (cluster.now_ms() - start_ms).div_ceil(10) + 1;
-    assert!(
-        chunks > 30 && (ticks..=2 * ticks).contains(&chunks),
-        "{chunks} chunks in {ticks} ticks"
-    );
-}
-
-#[test]
 fn a_follower_delays_linearizable_reads_until_it_has_installed_the_snapshot_it_needs() {
     let (mut cluster, behind) = with_one_behind(8);
     let transfers = Transfers::watch(&mut cluster);

@@ -4,7 +4,7 @@
 use node::Bounds;
 use sim::{Cluster, RequestId};
 use strum::VariantArray;
-use wire::{BusyReason, MemberChange, NewLease, Op, Reply, Request};
+use wire::{MemberChange, NewLease, Op, Reply, Request};
 
 use crate::{SEED, health_findings};
 
@@ -281,11 +281,10 @@ fn lagging_members_reduce_their_lag_although_the_leader_reads_its_disk_slowly() 
 
 #[test]
 #[ignore = "full tier"]
-fn snapshot_reads_are_not_throttled_while_writers_wait_for_the_transfer() {
+fn a_snapshot_transfer_keeps_ahead_of_heavy_writers_although_reads_are_slow() {
     let Lagging { mut cluster, leader, behind } = with_absent_member();
     cluster.set_read_ms(leader, 50);
     cluster.start(behind);
-    // The 16 chunks take 0.85 s without pauses, and twice as long with the shortest ones.
     for _ in 0..30 {
         cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
         cluster.run_for_ms(50);
@@ -380,79 +379,60 @@ fn with_transfer() -> Lagging {
 
 #[test]
 #[ignore = "full tier"]
-fn only_heavy_writers_are_throttled_while_a_member_catches_up() {
+fn writes_of_any_length_pass_while_a_member_catches_up_over_a_thin_link() {
     let Lagging { mut cluster, leader, .. } = with_transfer();
-    let mut uploads = Vec::new();
-    for _ in 0..30 {
-        uploads.push(cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN])));
-        assert!(longest_gap_ms(&mut cluster, 200) <= 60);
-    }
-    let busy = Reply::Busy { reason: BusyReason::CatchingUp };
-    assert!(uploads.iter().filter(|upload| cluster.reply(**upload) == Some(&busy)).count() > 10);
-    let modest = cluster.write(leader, &Op::put(b"modest", &vec![1; 40_000]));
-    cluster.run_for_ms(60);
-    assert!(matches!(cluster.reply(modest), Some(Reply::Written(_))));
-    assert!(health_findings(&cluster, leader).contains("it slows large and frequent writes"));
-}
-
-#[test]
-#[ignore = "full tier"]
-fn light_writers_are_not_throttled_even_when_a_lagging_member_has_no_credit_left() {
-    let Lagging { mut cluster, leader, behind } = with_transfer();
-    cluster.set_bytes_per_ms(behind, 30);
-    // Uploads are refused once the credit is less than twice their length.
-    let mut last_upload = None;
-    for _ in 0..12 {
-        last_upload = Some(cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN])));
-        cluster.run_for_ms(50);
-    }
-    let busy = Reply::Busy { reason: BusyReason::CatchingUp };
-    assert_eq!(cluster.reply(last_upload.expect("there were uploads")), Some(&busy));
-    // Together these writes are longer than the rest of the credit.
-    let write_len = 10_000;
-    for number in 0..3 * UPLOAD_LEN / write_len {
-        let write = cluster.write(leader, &Op::put(b"k", &vec![1; write_len]));
-        cluster.run_for_ms(100);
-        assert!(matches!(cluster.reply(write), Some(Reply::Written(_))), "write {number}");
-    }
-}
-
-#[test]
-#[ignore = "full tier"]
-fn medium_writes_are_throttled_too_when_a_lagging_member_keeps_falling_behind() {
-    let Lagging { mut cluster, leader, behind } = with_transfer();
-    cluster.set_bytes_per_ms(behind, 30);
-    // These use up the credit of the follower.
-    for _ in 0..12 {
-        cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
-        cluster.run_for_ms(50);
-    }
-    let busy = Reply::Busy { reason: BusyReason::CatchingUp };
-    let first_refused = (0..100).position(|_| {
-        let write = cluster.write(leader, &Op::put(b"k", &vec![1; 30_000]));
-        cluster.run_for_ms(260);
-        cluster.reply(write) == Some(&busy)
-    });
-    assert!(matches!(first_refused, Some(1..)), "{first_refused:?}");
-}
-
-#[test]
-#[ignore = "full tier"]
-fn the_leader_compacts_its_log_if_a_lagging_member_cannot_keep_up_even_with_a_light_load() {
-    let Lagging { mut cluster, leader, behind } = with_transfer();
-    cluster.set_bytes_per_ms(behind, 5);
-    // These use up the credit of the follower.
-    for _ in 0..12 {
-        cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
-        cluster.run_for_ms(50);
-    }
     let first = cluster.status(leader).first_log_index;
-    for _ in 0..8_000 {
-        let write = cluster.write(leader, &Op::put(b"k", &[1; 1_000]));
-        cluster.run_for_ms(50);
-        assert!(matches!(cluster.reply(write), Some(Reply::Written(_))));
+    for _ in 0..30 {
+        let upload = cluster.write(leader, &Op::put(b"upload", &vec![1; UPLOAD_LEN]));
+        assert!(longest_gap_ms(&mut cluster, 200) <= 60);
+        assert!(matches!(cluster.reply(upload), Some(Reply::Written(_))));
     }
-    assert!(first.0 + 200 < cluster.status(leader).first_log_index.0);
+    assert!(first < cluster.status(leader).first_log_index, "a newer snapshot is less to send");
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_member_is_reported_while_it_is_slower_than_the_writers() {
+    let Lagging { mut cluster, leader, .. } = with_transfer();
+    let mut is_reported_after = |value_len| {
+        for _ in 0..210 {
+            cluster.write(leader, &Op::put(b"k", &vec![1; value_len]));
+            cluster.run_for_ms(100);
+        }
+        health_findings(&cluster, leader).contains("slower than the writers")
+    };
+    assert_eq!([2_000, 20_000, 2_000].map(&mut is_reported_after), [false, true, false]);
+    let last = cluster.status(leader).commit_index;
+    assert!(cluster.run_until(60_000, |cluster| cluster.nodes_past(last) == 3));
+    assert_eq!(cluster.report().installs, 1);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_member_gains_on_writers_that_keep_the_disks_busy() {
+    let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+    let leader = cluster.one_leader();
+    let absent = (leader + 1) % 3;
+    let mut uploads = Vec::new();
+    let mut write_for_ms = |cluster: &mut Cluster, ms| {
+        for _ in 0..ms {
+            uploads.retain(|upload| cluster.reply(*upload).is_none());
+            if uploads.len() < 4 {
+                uploads.push(cluster.write(leader, &Op::put(b"upload", &vec![1; 100_000])));
+            }
+            cluster.run_for_ms(1);
+        }
+        cluster.status(leader).commit_index.0
+    };
+    cluster.set_sync_ms(leader, 20);
+    cluster.set_sync_ms((leader + 2) % 3, 20);
+    cluster.kill(absent);
+    let lag = write_for_ms(&mut cluster, 3_000);
+    cluster.set_read_ms(leader, 200);
+    cluster.start(absent);
+    let committed = write_for_ms(&mut cluster, 6_000);
+    let behind = cluster.status(absent).last_log_index.0;
+    assert!(committed < behind + lag / 4, "it lacked {lag}, and is now at {behind} of {committed}");
 }
 
 #[test]

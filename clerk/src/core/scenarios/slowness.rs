@@ -170,51 +170,6 @@ fn a_large_write_is_rarely_repeated_at_a_busy_leader() {
 }
 
 #[test]
-fn short_writes_overtake_large_ones_that_wait_for_a_member_to_catch_up() {
-    let (mut script, _) = with_leader();
-    let mut waiting = Vec::new();
-    for _ in 0..6 {
-        script.submit(large_put());
-        let seen = script.take();
-        script.reply(&seen, &Reply::Busy { reason: BusyReason::CatchingUp });
-        waiting.push(write_id_of(&seen));
-    }
-    for _ in 0..100 {
-        let number = script.submit(put("k"));
-        let seen = script.take();
-        script.reply(&seen, &written(12));
-        script.outcome(number).unwrap();
-    }
-    while script.asked.is_empty() {
-        script.pass(MS);
-    }
-    assert!(script.asked.iter().all(|retry| waiting.contains(&write_id_of(retry))));
-}
-
-#[test]
-fn a_long_queue_of_writes_stays_in_the_client_while_the_leader_throttles_them() {
-    let (mut script, _) = with_leader();
-    for _ in 0..100 {
-        script.submit(put("k"));
-    }
-    for seen in std::mem::take(&mut script.asked) {
-        script.reply(&seen, &Reply::Busy { reason: BusyReason::CatchingUp });
-    }
-    assert!(script.asked.is_empty());
-}
-
-#[test]
-fn a_bulk_load_keeps_its_session_when_the_leader_throttles_one_of_its_writes() {
-    let (mut script, _) = with_leader();
-    script.core.sessions.hold();
-    script.submit(large_put());
-    let first = script.take();
-    script.reply(&first, &Reply::Busy { reason: BusyReason::CatchingUp });
-    script.submit(put("k"));
-    assert_eq!(write_id_of(&script.take()).session, write_id_of(&first).session);
-}
-
-#[test]
 fn a_paused_node_delays_only_the_first_read() {
     let (mut script, _) = with_leader();
     script.submit(get("k"));

@@ -191,7 +191,7 @@ impl SnapshotHandler<'_> {
             return Ok(None);
         };
         self.abort_snapshot(state)?;
-        self.snapshots.catch_ups.clear(); // from a time when this node led
+        self.snapshots.catch_ups.clear(); // their entries are gone
         let id = self.raft.install(last, installed.members.membership());
         let status = self.store.install(id, last, self.raft.hard_state())?;
         state.replace(installed, self.config.bounds);

@@ -1,19 +1,20 @@
 //! Sends snapshots to peers that need older entries than the log has. The peer asks for its first
 //! missing byte after each chunk, which is the flow control and lets it resume after any break.
 //!
-//! While clients use the cluster, a transfer has a limited rate and one chunk in flight, or a few
-//! for a slow peer. Otherwise it has no limit but its window, which grows until the link is full.
+//! A transfer's window grows until chunks begin to queue, so that it hardly delays clients. But it
+//! always may send two bytes for each new byte of the log, so that writers cannot starve it.
 
 use std::collections::BTreeMap;
 
 use data::{SnapshotPart, StoreError};
 use raft::{EntryId, NodeId};
 use wire::PeerFrame;
+use wire::limits::SNAPSHOT_CHUNK_LEN_MAX;
 
 use super::SnapshotHandler;
 use super::take::exceeds_history;
 use crate::limits::{
-    CHUNK_QUEUED_US_MAX, CHUNKS_PER_READ, CHUNKS_PER_TICK_MAX, SNAPSHOT_TRUSTED_US,
+    CHUNK_QUEUED_US_MAX, SNAPSHOT_PACE, SNAPSHOT_TRUSTED_US, SNAPSHOT_WINDOW_BYTES_MAX,
     SNAPSHOT_WINDOW_CHUNKS_MAX,
 };
 use crate::outbox::Outbox;
@@ -30,9 +31,8 @@ pub(crate) struct SnapshotSender {
     /// The time until which reports of damage are ignored, because the snapshot has just been
     /// retaken.
     trusted_until_us: u64,
-    /// The number of chunks that may still be sent in this tick, or `None` if there is no limit
-    /// because the links are idle.
-    chunks_left: Option<u32>,
+    /// The bytes of all snapshots that each peer has confirmed.
+    confirmed_bytes: BTreeMap<NodeId, u64>,
 }
 
 /// Bytes of a snapshot that have been read from disk.
@@ -49,9 +49,7 @@ struct Transfer {
     /// The offset of the next chunk to send, which is never below `fetched_offset`.
     next_offset: u64,
     is_at_end: bool,
-    /// The number of bytes that may be in flight while clients use the cluster.
-    shared_window_bytes: u64,
-    idle_window: IdleWindow,
+    window: Window,
     loaded: Option<Loaded>,
     /// The time at which the last chunk was sent.
     sent_us: u64,
@@ -66,18 +64,19 @@ impl Transfer {
         (!rest.is_empty() || bytes.is_empty()).then_some((*file_len, rest))
     }
 
-    fn is_due(&self, is_link_idle: bool) -> bool {
-        let idle_window_bytes = if is_link_idle { self.idle_window.bytes } else { 0 };
-        let window_bytes = self.shared_window_bytes.max(idle_window_bytes);
-        !self.is_at_end && self.next_offset - self.fetched_offset < window_bytes
+    fn is_due(&self) -> bool {
+        !self.is_at_end && self.window.has_room(self.next_offset - self.fetched_offset)
     }
 }
 
-/// The limit on the bytes in flight for a snapshot transfer on an otherwise idle link. It grows
-/// only until chunks begin to queue, so that a new client request is hardly delayed.
+/// The limit on the bytes in flight for a snapshot transfer.
 #[derive(Default)]
-struct IdleWindow {
+struct Window {
+    chunk_bytes: u64,
+    /// The bytes that can be in flight without a queue.
     bytes: u64,
+    /// The bytes that may be sent even if they queue, because the log has grown.
+    owed_bytes: u64,
     /// The chunks in flight, by the offset of their end.
     sent: BTreeMap<u64, SentChunk>,
     /// The shortest time that the peer has needed to confirm a chunk.
@@ -90,23 +89,33 @@ struct SentChunk {
     in_flight_bytes: u64,
 }
 
-impl IdleWindow {
+impl Window {
+    fn bytes_max(&self) -> u64 {
+        SNAPSHOT_WINDOW_CHUNKS_MAX as u64 * self.chunk_bytes
+    }
+
+    fn has_room(&self, in_flight_bytes: u64) -> bool {
+        let is_owed = self.chunk_bytes <= self.owed_bytes;
+        in_flight_bytes < if is_owed { self.bytes_max() } else { self.bytes.max(self.chunk_bytes) }
+    }
+
     /// Notes that the peer has confirmed the bytes before `offset`, and adjusts the window. If the
-    /// confirmed chunk was hardly delayed by queueing, the window grows to one chunk more than was
-    /// in flight when it was sent. Otherwise the window shrinks to one chunk less than that.
-    fn confirm(&mut self, offset: u64, chunk_bytes: u64, now_us: u64) {
+    /// confirmed chunk was hardly delayed by queueing, the window grows to twice what was in flight
+    /// when it was sent. Otherwise the window shrinks to one chunk less than was in flight.
+    fn confirm(&mut self, offset: u64, now_us: u64) {
         let confirmed = self.sent.remove(&offset);
         self.sent.retain(|end, _| offset < *end);
         let Some(SentChunk { at_us, in_flight_bytes }) = confirmed else { return };
         let round_trip_us = now_us - at_us;
         let shortest_us = self.round_trip_us_min.map_or(round_trip_us, |us| us.min(round_trip_us));
         self.round_trip_us_min = Some(shortest_us);
-        let bytes = if round_trip_us - shortest_us <= CHUNK_QUEUED_US_MAX {
-            self.bytes.max(in_flight_bytes + chunk_bytes)
+        // The round trips of a long link vary by more.
+        let bytes = if round_trip_us - shortest_us <= CHUNK_QUEUED_US_MAX.max(shortest_us / 4) {
+            self.bytes.max(2 * in_flight_bytes)
         } else {
-            self.bytes.min(in_flight_bytes.saturating_sub(chunk_bytes))
+            self.bytes.min(in_flight_bytes.saturating_sub(self.chunk_bytes))
         };
-        self.bytes = bytes.min(SNAPSHOT_WINDOW_CHUNKS_MAX as u64 * chunk_bytes);
+        self.bytes = bytes.min(self.bytes_max());
     }
 }
 
@@ -124,26 +133,21 @@ impl SnapshotHandler<'_> {
         // A request that is no further than the last one means that chunks were lost.
         let earlier = sender.transfers.remove(&peer);
         let earlier = earlier.filter(|one| one.last == last && one.fetched_offset < offset);
+        let confirmed = earlier.as_ref().map_or(0, |one| offset - one.fetched_offset);
+        *sender.confirmed_bytes.entry(peer).or_default() +=
+            confirmed.min(SNAPSHOT_WINDOW_BYTES_MAX as u64);
         let (next_offset, is_at_end) = (earlier.as_ref())
             .filter(|earlier| offset < earlier.next_offset)
             .map_or((offset, false), |earlier| (earlier.next_offset, earlier.is_at_end));
 
-        let chunk_bytes = self.config.bounds.chunk_bytes_max as u64;
-        let shared_window_bytes = u64::from(self.raft.peer_slowness(peer).pow(2)) * chunk_bytes;
-        let (mut idle_window, loaded, sent_us) = earlier
-            .map(|earlier| (earlier.idle_window, earlier.loaded, earlier.sent_us))
+        let (mut window, loaded, sent_us) = earlier
+            .map(|earlier| (earlier.window, earlier.loaded, earlier.sent_us))
             .unwrap_or_default();
-        idle_window.confirm(offset, chunk_bytes, now_us);
-        let transfer = Transfer {
-            last,
-            fetched_offset: offset,
-            next_offset,
-            is_at_end,
-            shared_window_bytes,
-            idle_window,
-            loaded,
-            sent_us,
-        };
+        window.chunk_bytes = self.config.bounds.chunk_bytes_max as u64;
+        window.confirm(offset, now_us);
+        let fetched_offset = offset;
+        let transfer =
+            Transfer { last, fetched_offset, next_offset, is_at_end, window, loaded, sent_us };
         sender.transfers.insert(peer, transfer);
         if damaged && sender.trusted_until_us <= now_us {
             sender.suspect = Some(last);
@@ -158,18 +162,11 @@ impl SnapshotHandler<'_> {
         }
     }
 
-    /// Sends the next chunk of a snapshot, if one is due and has been read. Also compacts the log
-    /// if entries are no longer kept for some lagging follower.
-    pub(crate) fn send_snapshots(
-        &mut self,
-        state: &State,
-        outbox: &mut impl Outbox,
-    ) -> Result<(), StoreError> {
-        if self.update_catch_ups() {
-            self.compact(state)?;
-        }
+    /// Sends the next chunk of a snapshot, if one is due and has been read.
+    pub(crate) fn send_snapshots(&mut self, outbox: &mut impl Outbox) {
+        self.update_catch_ups();
         let sender = &mut self.snapshots.sender;
-        let Some(peer) = sender.next_receiver() else { return Ok(()) };
+        let Some(peer) = sender.next_receiver() else { return };
         let transfer = sender.transfers.get_mut(&peer).expect("it was just chosen");
         let (file_len, unsent) = transfer.unsent().expect("it was chosen for them");
         let bytes = &unsent[..unsent.len().min(self.config.bounds.chunk_bytes_max)];
@@ -181,27 +178,27 @@ impl SnapshotHandler<'_> {
             &PeerFrame::SnapshotChunk { last: transfer.last, file_len, offset, bytes },
         );
 
-        transfer.next_offset += bytes.len() as u64;
+        let len = bytes.len() as u64;
+        transfer.window.owed_bytes = transfer.window.owed_bytes.saturating_sub(len);
+        transfer.next_offset += len;
         transfer.is_at_end = file_len <= transfer.next_offset;
         transfer.sent_us = self.clock.now_us;
         let in_flight_bytes = transfer.next_offset - transfer.fetched_offset;
         let sent = SentChunk { at_us: self.clock.now_us, in_flight_bytes };
-        transfer.idle_window.sent.insert(transfer.next_offset, sent);
+        transfer.window.sent.insert(transfer.next_offset, sent);
         if transfer.is_at_end || transfer.unsent().is_none() {
             transfer.loaded = None;
         }
-        if let Some(chunks_left) = &mut sender.chunks_left {
-            *chunks_left -= 1;
-        }
-        Ok(())
     }
 
-    /// Starts to read the next chunks for one of the `waiting_peers`.
-    pub(crate) fn read_for(&mut self, peer: NodeId) -> Result<(), StoreError> {
+    /// Starts to read the next chunks for one of the `waiting_peers`: as many as have `len` bytes
+    /// by default.
+    pub(crate) fn read_for(&mut self, peer: NodeId, len: u64) -> Result<(), StoreError> {
         let sender = &mut self.snapshots.sender;
         let Transfer { last, next_offset, .. } = sender.transfers[&peer];
         sender.reading = (last, next_offset);
-        let len_max = CHUNKS_PER_READ * self.config.bounds.chunk_bytes_max as u64;
+        let len_max =
+            len / SNAPSHOT_CHUNK_LEN_MAX as u64 * self.config.bounds.chunk_bytes_max as u64;
         self.store.start_snapshot_read(last, next_offset, len_max)
     }
 
@@ -249,8 +246,16 @@ impl SnapshotSender {
         self.suspect == Some(last)
     }
 
-    pub(crate) fn tick(&mut self, is_link_idle: bool) {
-        self.chunks_left = (!is_link_idle).then_some(CHUNKS_PER_TICK_MAX);
+    /// Lets all transfers keep ahead of the log, which has grown by `len` bytes.
+    pub(crate) fn log_grew(&mut self, len: u64) {
+        for Transfer { window, .. } in self.transfers.values_mut() {
+            window.owed_bytes = (window.owed_bytes + SNAPSHOT_PACE * len).min(window.bytes_max());
+        }
+    }
+
+    /// Returns how many bytes of snapshots `peer` has received from this process.
+    pub(crate) fn confirmed_bytes(&self, peer: NodeId) -> u64 {
+        self.confirmed_bytes.get(&peer).copied().unwrap_or(0)
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -259,12 +264,8 @@ impl SnapshotSender {
 
     /// Returns the peer that gets the next chunk, if one may be sent now.
     fn next_receiver(&self) -> Option<NodeId> {
-        let is_link_idle = self.chunks_left.is_none();
-        let due = self.transfers.iter().filter(|(_, transfer)| {
-            self.chunks_left != Some(0)
-                && transfer.is_due(is_link_idle)
-                && transfer.unsent().is_some()
-        });
+        let transfers = self.transfers.iter();
+        let due = transfers.filter(|(_, one)| one.is_due() && one.unsent().is_some());
         due.min_by_key(|(_, transfer)| transfer.sent_us).map(|(peer, _)| *peer)
     }
 
@@ -295,13 +296,14 @@ mod tests {
         in_flight_max: usize,
     }
 
-    /// The conditions of a simulated transfer: the link's speed, and whether clients are active.
+    /// The conditions of a simulated transfer: the link's speed, and that of the writers.
     #[derive(Clone, Copy, Default)]
     struct Scene {
         round_trip_ticks: u64,
         /// The time for which each chunk occupies the link.
         chunk_ticks: u64,
-        has_clients: bool,
+        /// The bytes by which the log grows in each tick.
+        written_bytes: u64,
     }
 
     /// Returns a leader, and the last entry of its snapshot of 2,000 chunks.
@@ -333,9 +335,7 @@ mod tests {
         let mut fetches = VecDeque::from([(0, 0)]);
         let mut link_free_at = 0;
         for tick in 0..TICK_COUNT {
-            if scene.has_clients {
-                leader.node.replica.peer_reads.client_asked(leader.now_us);
-            }
+            leader.node.replica.snapshots.sender.log_grew(scene.written_bytes);
             leader.tick(0);
             loop {
                 for _chunk in leader.drive() {
@@ -359,32 +359,21 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_of_a_transfer_is_limited_only_while_clients_use_the_cluster() {
-        let limit = TICK_COUNT * u64::from(CHUNKS_PER_TICK_MAX);
-        assert_eq!(transfer(Scene { has_clients: true, ..Scene::default() }).chunk_count, limit);
-        assert!(transfer(Scene::default()).chunk_count > 3 * limit);
+    fn a_transfer_gets_two_bytes_for_each_new_byte_of_the_log_even_if_they_queue() {
+        let thin = Scene { chunk_ticks: 20, ..Scene::default() };
+        let busy = transfer(Scene { written_bytes: CHUNK_LEN, ..thin });
+        assert_eq!(busy.in_flight_max, SNAPSHOT_WINDOW_CHUNKS_MAX);
     }
 
     #[test]
-    fn the_links_are_not_idle_while_a_write_waits_for_its_commit() {
-        let (mut leader, _) = with_snapshot();
-        assert!(leader.node.replica.may_fill_links());
-        let mut command = Vec::new();
-        wire::Command::Expire.encode(&mut command);
-        leader.node.replica.append(&command).unwrap();
-        assert!(!leader.node.replica.may_fill_links());
-    }
-
-    #[test]
-    fn the_window_of_a_transfer_grows_only_on_an_idle_link_that_can_carry_more() {
+    fn the_window_of_a_transfer_grows_only_on_a_link_that_can_carry_more() {
         let distant = Scene { round_trip_ticks: 8, ..Scene::default() };
         assert_eq!(transfer(distant).in_flight_max, SNAPSHOT_WINDOW_CHUNKS_MAX);
-        assert_eq!(transfer(Scene { has_clients: true, ..distant }).in_flight_max, 1);
         assert_eq!(transfer(Scene { chunk_ticks: 20, ..distant }).in_flight_max, 2);
     }
 
     #[test]
-    fn a_transfer_keeps_a_slow_idle_link_busy_with_at_most_two_chunks_in_flight() {
+    fn a_transfer_keeps_a_slow_link_busy_with_at_most_two_chunks_in_flight() {
         // A chunk takes 20 ms, as with 100 Mbit/s.
         let thin = Scene { chunk_ticks: 2, ..Scene::default() };
         let sent = transfer(thin);

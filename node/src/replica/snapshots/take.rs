@@ -1,4 +1,4 @@
-//! Takes snapshots of this node's own state in slices, and compacts the log afterwards.
+//! Takes snapshots of this node's own state in slices.
 //!
 //! Each tick encodes one slice. If the log grows faster than that, each save is followed by slices
 //! in proportion to its length. So a snapshot always finishes, and heavy writers are slowed down
@@ -13,7 +13,7 @@ use crate::error::NodeError;
 use crate::event::Event;
 use crate::limits::{
     LOG_ENTRIES_PER_KEYS, LONG_SLICE_SLICES, SMALL_STATE_SLICES, SNAPSHOT_PACE,
-    SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US, STRICT_LOG_BYTES,
+    SNAPSHOT_PACE_SHORT, SNAPSHOT_PAUSE_US,
 };
 use crate::replica::scheduler::Share;
 use crate::state::State;
@@ -43,12 +43,12 @@ impl SnapshotPolicy<'_> {
     /// Returns the index up to which the log must be compacted for its files to fit into `limit`.
     /// Each batch takes a whole block there. The files may take the default size even if the limit
     /// is less.
-    fn base_for_space(&self, limit: u64) -> Index {
+    pub(super) fn base_for_space(&self, limit: u64) -> Index {
         self.store.base_for_space(limit.max(self.config.bounds.log_bytes_default))
     }
 
     /// The default limit of entries. `None`: the operator has set a limit of entries or bytes.
-    fn default_entries_max(&self, state: &State) -> Option<u64> {
+    pub(super) fn default_entries_max(&self, state: &State) -> Option<u64> {
         let is_default = self.config.max_log_entries.is_none()
             && self.config.max_log_bytes == MaxLogBytes::Default;
         // A snapshot writes the whole history, so it waits until that has been replaced once.
@@ -131,19 +131,6 @@ impl SnapshotPolicy<'_> {
     pub(crate) fn lacks_space_for_snapshot(&self, state: &State) -> bool {
         self.snapshots.own.disk_full
             && (self.is_snapshot_due(state) || self.raft.wanted_snapshot().is_some())
-    }
-
-    /// Returns how far back the log may be kept for a follower that catches up. One that needs
-    /// older entries must start again with the newest snapshot.
-    fn lowest_base_for_catch_up(&self, state: &State, limit: u64) -> Index {
-        let snapshot_len = self.store.snapshot().map_or(0, |snapshot| snapshot.len);
-        let is_strict =
-            limit < STRICT_LOG_BYTES && snapshot_len <= self.config.bounds.chunk_bytes_max as u64;
-        if is_strict || self.is_space_short(state) {
-            self.store.tail_start(limit)
-        } else {
-            Index(0)
-        }
     }
 
     /// An upper bound for the length of a snapshot, once the proposed entries are applied.
@@ -294,39 +281,6 @@ impl SnapshotHandler<'_> {
         if let Some(taking) = self.snapshots.own.taking.take() {
             taking.close(state);
             self.store.abort_snapshot(Unfinished::Own)?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the log up to the snapshot, except for a tail for followers that are a little
-    /// behind: half the limit of bytes, and by default no more than for a state of medium size. The
-    /// entries that a follower needs after its snapshot stay, too, even beyond the limit. If disk
-    /// space is short, nothing stays.
-    pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
-        let limit = if self.policy().is_space_short(state) {
-            0
-        } else {
-            self.config.log_limit(self.store.snapshot())
-        };
-        let mut to = self.store.tail_start(limit / 2).max(self.policy().base_for_space(limit));
-        if self.policy().default_entries_max(state).is_some() {
-            let bounds = &self.config.bounds;
-            to = to.max(self.store.tail_start(2 * bounds.log_bytes_default));
-            // Each entry needs 24 bytes of memory, and time at a start.
-            to = to.max(Index(
-                self.raft.snapshot().index.0.saturating_sub(bounds.log_entries_default / 2),
-            ));
-        }
-        let kept_from = self.policy().lowest_base_for_catch_up(state, limit);
-        let needed = self.snapshots.catch_ups.values().map(|catch_up| catch_up.needs_after);
-        to = needed.filter(|index| kept_from <= *index).fold(to, Index::min);
-        let to = to
-            .min(self.raft.snapshot().index)
-            .max(self.store.repair_index(self.raft.snapshot().index));
-        if self.raft.log().base().index < to {
-            self.store.compact(to)?;
-            self.raft.compact(to);
-            self.snapshots.catch_ups.retain(|_, catch_up| to <= catch_up.needs_after);
         }
         Ok(())
     }

@@ -1,0 +1,107 @@
+//! The log is retained for a member that is behind, while that is affordable and worth it.
+
+use node::Bounds;
+use raft::Index;
+use sim::Cluster;
+use wire::Op;
+
+use crate::SEED;
+
+/// A cluster with 6 MB of data and a short log, in which a follower has just gone down.
+struct Outage {
+    cluster: Cluster,
+    leader: usize,
+    absent: usize,
+    /// The end of the absent member's log.
+    last: Index,
+}
+
+impl Outage {
+    fn new(node_count: usize) -> Outage {
+        let bounds =
+            Bounds { history_bytes_max: 100_000, log_entries_default: 40, ..Bounds::default() };
+        let mut cluster = Cluster::in_cloud(SEED, node_count, bounds);
+        let leader = cluster.one_leader();
+        for number in 0..12 {
+            cluster.write(leader, &Op::put(&[number], &vec![1; 500_000]));
+            cluster.run_for_ms(100);
+        }
+        cluster.run_for_ms(1_000);
+        let absent = (leader + 1) % node_count;
+        let last = cluster.status(absent).last_log_index;
+        cluster.kill(absent);
+        Outage { cluster, leader, absent, last }
+    }
+
+    /// Writes this many values of 20 kB, one at a time.
+    fn write(&mut self, count: u64) {
+        for _ in 0..count {
+            self.cluster.write(self.leader, &Op::put(b"k", &vec![1; 20_000]));
+            self.cluster.run_for_ms(30);
+        }
+        self.cluster.run_for_ms(1_000);
+        assert!(self.last < self.cluster.status(self.leader).snapshot_index);
+    }
+
+    fn is_retained_at(&self, node: usize) -> bool {
+        self.cluster.status(node).first_log_index <= self.last.next()
+    }
+
+    /// Starts the absent member, and returns how many snapshots it has needed to catch up.
+    fn come_back(&mut self) -> u64 {
+        let installs = self.cluster.report().installs;
+        let last = self.cluster.status(self.leader).commit_index;
+        let node_count = self.cluster.size();
+        self.cluster.start(self.absent);
+        assert!(self.cluster.run_until(3_000, |cluster| cluster.nodes_past(last) == node_count));
+        self.cluster.report().installs - installs
+    }
+}
+
+#[test]
+fn a_member_catches_up_from_the_retained_log_which_then_goes() {
+    let mut outage = Outage::new(3);
+    outage.write(100);
+    assert_eq!(outage.come_back(), 0);
+    outage.cluster.run_for_ms(500);
+    assert!((0..3).all(|node| !outage.is_retained_at(node)));
+}
+
+#[test]
+fn followers_retain_the_log_too_in_case_they_become_the_leader() {
+    let mut outage = Outage::new(5);
+    outage.write(100);
+    let old = outage.leader;
+    outage.cluster.kill(old);
+    outage.leader = outage.cluster.one_leader();
+    outage.cluster.start(old);
+    assert_eq!(outage.come_back(), 0);
+}
+
+#[test]
+fn a_member_that_is_down_gets_the_snapshot_once_that_is_less_to_read() {
+    let mut outage = Outage::new(3);
+    outage.write(150);
+    assert!(outage.is_retained_at(outage.leader));
+    outage.write(150);
+    assert!(!outage.is_retained_at(outage.leader));
+    assert_eq!(outage.come_back(), 1);
+}
+
+#[test]
+fn the_retained_log_takes_only_a_part_of_the_free_space() {
+    let mut outage = Outage::new(3);
+    outage.write(150);
+    let follower = (outage.leader + 2) % 3;
+    let released_at = (1..60).rev().find(|mib| {
+        outage.cluster.set_disk_bytes(follower, mib << 20);
+        outage.cluster.run_for_ms(30);
+        !outage.is_retained_at(follower)
+    });
+    assert!(released_at.is_some() && outage.is_retained_at(outage.leader));
+    let status = outage.cluster.status(follower);
+    assert!(
+        status.first_log_index < status.snapshot_index,
+        "space is not short, so the tail stays"
+    );
+}
