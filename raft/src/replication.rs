@@ -152,12 +152,13 @@ impl Raft {
     }
 
     /// Whether this leader can expect to commit a new entry soon. That needs a majority of nodes
-    /// that were heard within the last `ticks`, and whose logs lag by less time than `timeouts`
-    /// times their own timeout.
+    /// that get the newest entries, that were heard within the last `ticks`, and whose logs lag by
+    /// less time than `timeouts` times their own timeout.
     pub fn commits_promptly(&self, ticks: u64, timeouts: u64) -> bool {
         let now = self.led_ticks();
         self.is_majority(self.saving_voters(), |peer, timeout| {
-            now - peer.last_heard < ticks
+            self.gets_newest(peer)
+                && now - peer.last_heard < ticks
                 && now - peer.round_since() < timeouts * u64::from(timeout.save_ticks)
         })
     }

@@ -436,6 +436,29 @@ fn a_member_gains_on_writers_that_keep_the_disks_busy() {
 }
 
 #[test]
+fn leases_stop_as_soon_as_commits_need_a_member_that_is_far_behind() {
+    let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+    let leader = cluster.one_leader();
+    let [behind, healthy] = [1, 2].map(|offset| (leader + offset) % 3);
+    cluster.kill(behind);
+    for _ in 0..20 {
+        cluster.write(leader, &Op::put(b"upload", &vec![1; 2 * UPLOAD_LEN]));
+        cluster.run_for_ms(40);
+    }
+    cluster.set_bytes_per_ms(behind, 1_000);
+    cluster.start(behind);
+    cluster.run_for_ms(3_000);
+    cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 200 }));
+    cluster.run_for_ms(50);
+    cluster.kill(healthy);
+    cluster.run_for_ms(4_000);
+    let write = cluster.write(leader, &Op::put(b"k", b"v"));
+    cluster.start(healthy);
+    assert!(cluster.run_until(2_000, |cluster| cluster.reply(write).is_some()));
+    assert!(cluster.peek(leader, b"leased").is_some());
+}
+
+#[test]
 #[ignore = "full tier"]
 fn leases_do_not_expire_while_commits_wait_for_a_snapshot_transfer() {
     let Lagging { mut cluster, leader, .. } = with_transfer();
