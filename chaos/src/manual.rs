@@ -24,7 +24,7 @@ use self::control::{Connection, Request};
 use crate::agent;
 use crate::exit::{Exit, Failure};
 use crate::fault::Fault;
-use crate::host::disk::{calls, server};
+use crate::host::disk::{calls, lending, server};
 use crate::host::processes;
 
 pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
@@ -47,6 +47,9 @@ pub(crate) fn run(command: Command) -> Result<Exit, Failure> {
             disk_ended(calls::exec_on(&timing, &command))
         }
         Command::Internal(Internal::DelayCalls(timing)) => disk_ended(calls::serve(&timing)),
+        Command::Internal(Internal::LendDisks { speed, homes }) => {
+            disk_ended(lending::lend(speed.as_deref(), &homes))
+        }
         Command::Internal(Internal::ServeDisk { image, timing }) => {
             disk_ended(server::serve(&image, &timing))
         }

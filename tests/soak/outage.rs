@@ -4,15 +4,15 @@
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use launcher::Disks;
 use tests::wait::let_pass;
 use tests::{Cluster, programs};
 
 use crate::bench::Bench;
 
 /// The seconds within which a follower must catch up after its outage, while clients keep writing.
-/// With ten minutes of history the snapshot has up to 1.1 GiB, and a leader that serves clients on
-/// these disks sends only 6 to 12 MiB/s.
-const CATCH_UP_S: u64 = 600;
+/// With ten minutes of history the snapshot has up to 1.1 GiB.
+const CATCH_UP_S: u64 = 180;
 
 /// The arguments of `kvcli bench`. They give about 100 MB of data, so that sending a snapshot takes
 /// a while.
@@ -23,7 +23,7 @@ const LEASE_COUNT: usize = 5;
 /// Keeps a follower down for `seconds` under load, and panics unless it then catches up. Returns
 /// whether all requests succeeded without an election.
 pub(crate) fn run(seconds: u64) -> bool {
-    let mut cluster = cluster_on_cloud_volumes();
+    let (mut cluster, _disks) = cluster_on_cloud_volumes();
     let (leader, absent) = cluster.leader_and_follower();
     let keepers = Vec::from_iter((0..LEASE_COUNT).map(|_| keep_a_lease(&cluster)));
     let mut bench = Bench::start(&cluster, &format!("{LOAD} --seconds={}", seconds + CATCH_UP_S));
@@ -48,17 +48,17 @@ pub(crate) fn run(seconds: u64) -> bool {
 }
 
 /// Starts three nodes with their default settings, on the disks of `chaos run --disk cloud`.
-fn cluster_on_cloud_volumes() -> Cluster {
-    let chaos = programs::chaos().display().to_string();
+fn cluster_on_cloud_volumes() -> (Cluster, Disks) {
     let mut cluster = Cluster::prepare(3);
     cluster.run_args.clear();
-    for node in &mut cluster.nodes {
-        node.wrapper =
-            [&chaos, "internal", "on-disk", "--speed=cloud", "--"].map(String::from).into();
+    let disks = Disks::attach(&programs::chaos(), Some("cloud"), &mut cluster.nodes)
+        .expect("chaos serves disks");
+    if !disks.are_devices() {
+        println!("without root the nodes get no Linux AIO, and wait for their disks");
     }
     cluster.start_all();
     cluster.wait_healthy();
-    cluster
+    (cluster, disks)
 }
 
 /// Starts a process that renews a short lease, and exits as soon as the lease may have expired.

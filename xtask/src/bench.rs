@@ -22,6 +22,10 @@ pub(crate) fn build(args: &[String]) -> Result<Command> {
             workspace::build("dist", &["kvnode", "kvetcd"])?
         });
     }
+    if !["--guard", "--help", "-h"].into_iter().any(has) {
+        // It serves the slow disks.
+        path.push(workspace::build("release", &["chaos"])?);
+    }
     path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
     bench.args(args).env("PATH", env::join_paths(path)?);
     // a backtrace for each failed request would slow down the generator

@@ -13,6 +13,7 @@ mod cache; // the writes that a power cut can lose
 pub(crate) mod calls; // slow system calls, without root
 pub(crate) mod device; // a node's block device, as chaos controls it
 pub(crate) mod image; // the file that holds a file system, and the way of data into and out of it
+pub(crate) mod lending; // disks for the nodes of another program
 mod mount; // loop devices and mounts
 pub(crate) mod server; // the process that serves a block device
 pub(crate) mod timing; // how long a request takes

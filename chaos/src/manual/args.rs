@@ -225,6 +225,12 @@ pub(crate) enum Internal {
     },
     /// Delays the calls of that command.
     DelayCalls(TimingArgs),
+    /// Lends disks to another program.
+    LendDisks {
+        #[arg(long)]
+        speed: Option<String>,
+        homes: Vec<PathBuf>,
+    },
     /// Serves a block device.
     ServeDisk {
         image: PathBuf,

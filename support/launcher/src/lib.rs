@@ -14,12 +14,14 @@
 
 mod address; // free ports
 mod cluster; // the nodes of one cluster
+mod disks; // emulated disks
 mod node; // one node and its process
 mod program; // where programs are, and what they inherit
 mod spawn; // children that die with this process
 
 pub use address::free_addresses;
 pub use cluster::{Cluster, Error};
+pub use disks::Disks;
 pub use node::{Node, ProcessState};
 pub use program::{command, find_in_path, find_program};
 pub use spawn::{describe_exit, signal, spawn};

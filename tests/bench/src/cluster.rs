@@ -4,16 +4,17 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use launcher::Node;
+use launcher::{Disks, Node};
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tempfile::TempDir;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::runtime::Builder;
+use tokio::task::{JoinHandle, JoinSet, LocalSet, spawn_blocking};
 
 use crate::load::{Figures, Plan};
 use crate::options::Options;
-use crate::point::Point;
+use crate::point::{Operation, Point};
 use crate::process::{
     WAIT_MAX, output, proc_field, proc_mib, processor_seconds, wait_for, wait_in_steps,
 };
@@ -23,6 +24,9 @@ use crate::{etcd, kvraft, redis};
 /// The interval between the requests that test whether a store serves again. It is the resolution
 /// of the measured restart and failover times.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(10);
+
+/// For how long [`Cluster::stall`] stalls a disk.
+pub(crate) const STALL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Store {
@@ -41,6 +45,14 @@ impl Store {
             Store::Redis => "Redis",
         }
     }
+
+    async fn run(self, address: &str, point: Point, plan: Plan) -> Result<Figures> {
+        match self {
+            Store::Kvraft => kvraft::run(address, point, plan).await,
+            Store::Kvetcd | Store::Etcd => etcd::run(address, point, plan).await,
+            Store::Redis => redis::run(address, point, plan).await,
+        }
+    }
 }
 
 /// The processor time and disk writes that a cluster's servers have used since their start.
@@ -56,28 +68,31 @@ pub(crate) struct Cluster {
     pub(crate) store: Store,
     pub(crate) nodes: Vec<Node>,
     gateway: Option<Node>,
+    pub(crate) disks: Option<Disks>,
     _dir: TempDir,
 }
 
 impl Cluster {
+    /// Starts `count` nodes. With a `sync_delay`, each has an emulated disk on which every sync
+    /// takes that much longer.
     pub(crate) fn start(
         options: &Options,
         store: Store,
         count: usize,
+        sync_delay: Option<Duration>,
         configure: impl Fn(&mut Node),
     ) -> Result<Cluster> {
         let dir = TempDir::with_prefix("bench-")?;
         let server = if store == Store::Kvetcd { Store::Kvraft } else { store };
         let mut members =
             launcher::Cluster::on_free_ports(&options.program(server)?, dir.path(), count)?;
-        for node in &mut members.nodes {
-            configure(node);
-        }
+        members.nodes.iter_mut().for_each(configure);
         match store {
             Store::Kvraft | Store::Kvetcd => members.init_all()?,
             Store::Etcd => etcd::configure(&mut members.nodes),
             Store::Redis => redis::configure(&mut members.nodes)?,
         }
+        let disks = sync_delay.map(|delay| slow_disks(&mut members.nodes, delay)).transpose()?;
         let mut gateway = None;
         if store == Store::Kvetcd {
             // This port is known to differ from all others, and nothing here needs HTTP.
@@ -90,7 +105,7 @@ impl Cluster {
             node.start(plain_command(&node), launcher::spawn)?;
             gateway = Some(node);
         }
-        let mut cluster = Cluster { store, nodes: members.nodes, gateway, _dir: dir };
+        let mut cluster = Cluster { store, nodes: members.nodes, gateway, disks, _dir: dir };
         for number in 0..count {
             cluster.start_node(number)?;
         }
@@ -113,11 +128,52 @@ impl Cluster {
     /// Runs one measurement of throughput and latency, with clients that connect to `address`.
     /// `point` describes the requests and clients, and `plan` says how long they run.
     pub(crate) async fn run_at(&self, address: &str, point: Point, plan: Plan) -> Result<Figures> {
-        match self.store {
-            Store::Kvraft => kvraft::run(address, point, plan).await,
-            Store::Kvetcd | Store::Etcd => etcd::run(address, point, plan).await,
-            Store::Redis => redis::run(address, point, plan).await,
+        self.store.run(address, point, plan).await
+    }
+
+    /// Starts a measurement at node `number` on a thread of its own, so that it is independent of
+    /// any other load.
+    pub(crate) fn run_beside(
+        &self,
+        number: usize,
+        point: Point,
+        seconds: f64,
+    ) -> JoinHandle<Result<Figures>> {
+        let store = self.store;
+        let address = self.address(number).to_owned();
+        spawn_blocking(move || {
+            let runtime = Builder::new_current_thread().enable_all().build()?;
+            LocalSet::new().block_on(&runtime, store.run(&address, point, Plan::Seconds(seconds)))
+        })
+    }
+
+    /// Returns the longest time in which a writer or a reader at a follower gets no success, while
+    /// the disk of the leader or of the other follower stalls. Afterwards its syncs have the delay
+    /// `usual` again.
+    pub(crate) async fn stall(
+        &self,
+        is_leader: bool,
+        puts: Point,
+        usual: Duration,
+    ) -> Result<Duration> {
+        let disks = self.disks.as_ref().context("the disks are not emulated")?;
+        let leader = self.leader().await?;
+        let [entrance, other] = [1, 2].map(|offset| (leader + offset) % self.nodes.len());
+        let stalled = if is_leader { leader } else { other };
+        let seconds = 2.0 * STALL.as_secs_f64();
+        let clients = [puts, Point { operation: Operation::Get, ..puts }]
+            .map(|point| self.run_beside(entrance, point, seconds));
+        for delay in [Duration::from_secs(60), usual] {
+            tokio::time::sleep(STALL).await;
+            disks.delay_syncs(stalled, delay)?;
         }
+        let mut longest = Duration::ZERO;
+        for client in clients {
+            let figures = client.await??;
+            ensure!(!figures.latency_us.is_empty(), "no request has succeeded");
+            longest = longest.max(figures.stall);
+        }
+        Ok(longest)
     }
 
     /// Reads all keys that start with `KEY_PREFIX`, and returns how long that took. Fails unless
@@ -287,13 +343,20 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Kills the process group of each node, which includes strace and the children that Redis
-    /// forks.
+    /// Kills the process group of each node, which includes the children that Redis forks.
     fn drop(&mut self) {
         for group in self.nodes.iter().flat_map(pid) {
             let _ = killpg(group, Signal::SIGKILL);
         }
     }
+}
+
+/// Moves the nodes to emulated disks, on which every sync takes `delay` longer.
+fn slow_disks(nodes: &mut [Node], delay: Duration) -> Result<Disks> {
+    let chaos = launcher::find_in_path("chaos").context("`cargo xtask bench` builds chaos")?;
+    let disks = Disks::attach(&chaos, None, nodes)?;
+    (0..nodes.len()).try_for_each(|number| disks.delay_syncs(number, delay))?;
+    Ok(disks)
 }
 
 fn pid(node: &Node) -> Result<Pid> {

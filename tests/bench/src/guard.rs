@@ -68,7 +68,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
 async fn instructions(options: &Options, operation: Operation, requests: u32) -> Result<f64> {
     let profile = tempfile::NamedTempFile::new()?;
     let out = format!("--callgrind-out-file={}", profile.path().display());
-    let mut cluster = Cluster::start(options, Store::Kvraft, 1, |node| {
+    let mut cluster = Cluster::start(options, Store::Kvraft, 1, None, |node| {
         node.wrapper = ["valgrind", "--tool=callgrind", "--vgdb=no", &out].map(String::from).into();
         node.run_args =
             ["--tick=1s", "--heartbeat-ticks=1", "--election-ticks=2", "--max-log-bytes=-1"]

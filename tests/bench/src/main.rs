@@ -20,6 +20,7 @@ mod redis; // its settings and its protocol
 mod relay; // a long distance between client and server
 mod report; // what is printed, and written to the documentation
 mod table; // figures as Markdown, and where kvraft loses
+mod trial; // the measurements on one cluster
 mod watchers; // the delay of events
 
 use anyhow::{Result, bail};

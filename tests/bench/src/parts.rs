@@ -3,32 +3,24 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::ValueEnum;
-use launcher::Node;
 use nix::sys::signal::Signal::{SIGKILL, SIGSTOP};
 
-use crate::cluster::Cluster;
-use crate::load::{Figures, Plan};
+use crate::cluster::{Cluster, Store};
+use crate::load::Plan;
 use crate::options::Options;
 use crate::point::Operation::{Get, Put, Transaction};
 use crate::point::Point;
-use crate::process::WAIT_MAX;
 use crate::report::Report;
-use crate::table::{ChartPlace, Curve, Row, Section, Unit, bytes, whole};
+use crate::table::{Curve, Row, Section, Unit, bytes, whole};
+use crate::trial::{Trial, millis, rate};
 use crate::watchers::Audience;
-use crate::{kvraft, probe, relay};
+use crate::{probe, relay};
 
 /// The maximum total size of the values in a throughput measurement, so that large values load
 /// quickly.
 const LARGE_VALUES_BYTES: u32 = 32 << 20;
-/// The maximum number of bytes in flight on each connection while data is loaded.
-const FILL_BYTES_MAX: usize = 64 << 10;
-/// The number of value bytes in one batch when a store is filled with data. With batches, an
-/// election forces only one batch to be repeated, and Redis replicas can catch up in between. Their
-/// backlog would otherwise count as memory of the primary.
-const FILL_STEP_BYTES: usize = 8 << 20;
-const FILL_RETRIES: usize = 5;
 /// How many times longer than `--seconds` a measurement of sustained puts takes. By default that is
 /// long enough for the leader to write a snapshot, even under the lower load through `kvetcd`.
 const SUSTAINED_FACTOR: f64 = 15.0;
@@ -45,7 +37,7 @@ pub(crate) enum Part {
     CatchUp,
     /// The time without writes when the leader is killed or paused
     Failover,
-    /// Puts when every sync is delayed
+    /// Puts and gets when every sync is delayed, and when one disk stalls
     SlowDisks,
     /// More clients, larger values and more nodes
     Growth,
@@ -55,9 +47,6 @@ pub(crate) enum Part {
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
     let parts = if options.parts.is_empty() { Part::value_variants() } else { &options.parts };
-    if parts.contains(&Part::SlowDisks) || parts.contains(&Part::Applications) {
-        launcher::find_in_path("strace").context("delaying syncs needs the package strace")?;
-    }
     let mut run = Run { options, report: Report::begin(options)? };
     for part in parts {
         match part {
@@ -107,7 +96,7 @@ impl Run<'_> {
             trial.seconds /= 3.0;
             trial.sustain(row("puts of 64 KiB, 16 clients").in_readme(true), large).await
         };
-        self.each_store(Section::SteadyState, 3, |_| (), measure).await
+        self.each_store(Section::SteadyState, 3, None, measure).await
     }
 
     async fn throughput(&mut self) -> Result<()> {
@@ -129,7 +118,7 @@ impl Run<'_> {
             trial.rate_and_latency("puts of 64 KiB, 16 clients", large).await
         };
         for _ in 0..self.options.rounds {
-            self.each_store(Section::Throughput, 3, |_| (), &measure).await?;
+            self.each_store(Section::Throughput, 3, None, &measure).await?;
         }
         Ok(())
     }
@@ -157,8 +146,7 @@ impl Run<'_> {
             trial.record(rate(Section::Applications, name), figures.per_second);
             Ok(())
         };
-        self.each_store(Section::Applications, 3, |node| delay_syncs(node, SYNC_DELAY_MS), list)
-            .await?;
+        self.each_store(Section::Applications, 3, Some(SYNC_DELAY_MS), list).await?;
 
         let upload = self.puts(1, 1 << 20);
         let measure = async |trial: &mut Trial| {
@@ -179,7 +167,7 @@ impl Run<'_> {
             trial.record(row(name), figures.latency_ms(0.5));
             Ok(())
         };
-        self.each_store(Section::Applications, 3, |_| (), measure).await
+        self.each_store(Section::Applications, 3, None, measure).await
     }
 
     async fn catch_up(&mut self) -> Result<()> {
@@ -196,7 +184,7 @@ impl Run<'_> {
             trial.record(Row::new(Section::Restart, name, Unit::Ms), time.as_secs_f64() * 1e3);
             Ok(())
         };
-        self.each_store(Section::Restart, 3, |_| (), measure).await
+        self.each_store(Section::Restart, 3, None, measure).await
     }
 
     async fn failover(&mut self) -> Result<()> {
@@ -214,12 +202,13 @@ impl Run<'_> {
             }
             Ok(())
         };
-        self.each_store(Section::Failover, 3, |_| (), measure).await
+        self.each_store(Section::Failover, 3, None, measure).await
     }
 
     async fn slow_disks(&mut self) -> Result<()> {
         let puts = self.puts(1, 256);
-        for (delay_ms, length) in [(10, 1.0), (100, 3.0)] {
+        let rounds = self.options.rounds;
+        for (delay_ms, length) in [(2, 1.0), (10, 1.0), (100, 3.0)] {
             let measure = async |trial: &mut Trial| {
                 trial.seconds *= length;
                 for (connections, clients) in [(1, "1 client"), (64, "64 clients")] {
@@ -231,10 +220,14 @@ impl Run<'_> {
                     let row = Row::new(Section::SlowDisks, format!("{name}: slowest"), Unit::Ms);
                     trial.record(row, figures.latency_ms(1.0));
                 }
+                trial.get_beside_writers(puts, delay_ms).await?;
+                // The replicas of Redis take no writes.
+                if delay_ms == 2 && trial.cluster.store != Store::Redis {
+                    trial.stalls(puts, delay_ms, 2 * rounds - 1).await?;
+                }
                 Ok(())
             };
-            self.each_store(Section::SlowDisks, 3, |node| delay_syncs(node, delay_ms), measure)
-                .await?;
+            self.each_store(Section::SlowDisks, 3, Some(delay_ms), measure).await?;
         }
         Ok(())
     }
@@ -252,7 +245,7 @@ impl Run<'_> {
                 trial.fill(puts, puts.keys).await?;
                 trial.place_on_curve(curve, x, puts).await
             };
-            self.each_store(Section::Growth, nodes, |_| (), measure).await?;
+            self.each_store(Section::Growth, nodes, None, measure).await?;
         }
         Ok(())
     }
@@ -292,7 +285,7 @@ impl Run<'_> {
                 }
                 Ok(())
             };
-            self.each_store(Section::Memory, 3, |_| (), measure).await?;
+            self.each_store(Section::Memory, 3, None, measure).await?;
         }
         Ok(())
     }
@@ -303,18 +296,22 @@ impl Run<'_> {
     }
 
     /// Runs one trial for each store, and saves the report after each. If a trial fails, the report
-    /// says so and the run goes on.
+    /// says so and the run goes on. With a `sync_delay_ms`, the nodes get emulated disks.
     async fn each_store(
         &mut self,
         section: Section,
         nodes: usize,
-        configure: impl Fn(&mut Node),
+        sync_delay_ms: Option<u32>,
         measure: impl AsyncFn(&mut Trial) -> Result<()>,
     ) -> Result<()> {
         let Run { options, report } = self;
         for &store in options.stores.iter().filter(|store| section.excludes(**store).is_none()) {
             let outcome = async {
-                let cluster = Cluster::start(options, store, nodes, &configure)?;
+                let cluster =
+                    Cluster::start(options, store, nodes, sync_delay_ms.map(millis), |_| ())?;
+                if cluster.disks.as_ref().is_some_and(|disks| !disks.are_devices()) {
+                    report.note(store, "without root, system calls were delayed and AIO refused");
+                }
                 let mut trial = Trial { cluster, seconds: options.seconds, report };
                 measure(&mut trial).await.inspect_err(|_| trial.cluster.show_logs())
             };
@@ -324,185 +321,5 @@ impl Run<'_> {
             report.save()?;
         }
         Ok(())
-    }
-}
-
-fn rate(section: Section, name: String) -> Row {
-    Row::new(section, name, Unit::PerSecond)
-}
-
-/// Runs `node` under strace, which delays each sync by `delay_ms`. With `--seccomp-bpf`, strace
-/// slows down no other system call. But it stops a new thread at every call until the first traced
-/// one, so we also trace those with which Go and libc begin a thread. With `-D` the node stays our
-/// child. Linux AIO is refused, because its syncs would escape the delay.
-fn delay_syncs(node: &mut Node, delay_ms: u32) {
-    const SYNCS: &str = "fsync,fdatasync,sync_file_range,msync";
-    let strace = format!(
-        "strace -D -f --seccomp-bpf -qq -o/dev/null \
-         -etrace={SYNCS},sigaltstack,set_robust_list,io_setup -einject=io_setup:error=ENOSYS \
-         -einject={SYNCS}:delay_enter={delay_ms}ms"
-    );
-    node.wrapper = strace.split(' ').map(String::from).collect();
-}
-
-/// One running cluster, and the report that receives its measurements.
-struct Trial<'a, 'b> {
-    cluster: Cluster,
-    seconds: f64,
-    report: &'a mut Report<'b>,
-}
-
-impl Trial<'_, '_> {
-    /// Fills the store with `count` puts, cycling through the keys in order. A batch that fails is
-    /// repeated.
-    async fn fill(&mut self, puts: Point, count: u32) -> Result<()> {
-        let depth = (FILL_BYTES_MAX / puts.value_len).clamp(1, 64);
-        let puts = Point { connections: 16, depth, ..puts };
-        let mut done = 0;
-        let mut retries = 0;
-        while done < count {
-            let end = count.min(done + (FILL_STEP_BYTES / puts.value_len) as u32);
-            match self.cluster.run(puts, Plan::Requests(done..end)).await {
-                Ok(_) => done = end,
-                Err(error) if retries == FILL_RETRIES => return Err(error),
-                Err(error) => {
-                    retries += 1;
-                    let text = format!("repeated a part of loading {count} values: {error:#}");
-                    self.report.note(self.cluster.store, &text);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Sends enough puts to fill a key history of `bytes`. For kvraft, it first limits the history
-    /// to that size, and afterwards checks that it is full. Other stores just get the same puts.
-    async fn fill_history(&mut self, bytes: u64, puts: Point) -> Result<()> {
-        if let Some(leader) = self.cluster.kvraft_leader().await? {
-            kvraft::limit_history(leader, bytes)?;
-        }
-        self.fill(puts, kvraft::puts_to_fill_history(bytes, puts)).await?;
-        self.cluster.kvraft_leader().await?.map_or(Ok(()), kvraft::ensure_full_history)
-    }
-
-    /// Measures sustained puts, and records their rate in `row`. Further rows get the processor
-    /// time and the disk writes per put, and the longest time in which no put succeeded.
-    async fn sustain(&mut self, row: Row, puts: Point) -> Result<()> {
-        let name = row.name.clone();
-        let snapshot = self.snapshot_index().await?;
-        let before = self.cluster.usage()?;
-        let figures = self.rate(row, puts).await?;
-        let after = self.cluster.usage()?;
-        if snapshot.is_some() && snapshot == self.snapshot_index().await? {
-            let text = format!("the leader finished no snapshot during \"{name}\"");
-            self.report.note(self.cluster.store, &text);
-        }
-        let count = figures.successes as f64;
-        let processor_us = (after.processor_seconds - before.processor_seconds) * 1e6;
-        for (what, unit, value) in [
-            ("processor time per put", Unit::Us, processor_us / count),
-            ("disk writes per put", Unit::Bytes, (after.disk_bytes - before.disk_bytes) / count),
-            ("longest stall", Unit::Ms, figures.stall.as_secs_f64() * 1e3),
-        ] {
-            self.record(Row::new(Section::SteadyState, format!("{name}: {what}"), unit), value);
-        }
-        Ok(())
-    }
-
-    /// Returns the log index of the kvraft leader's latest snapshot, or `None` for other stores.
-    async fn snapshot_index(&self) -> Result<Option<u64>> {
-        let status = self.cluster.kvraft_leader().await?.map(kvraft::status).transpose()?;
-        Ok(status.map(|status| status.snapshot_index.0))
-    }
-
-    /// Kills and restarts a follower `rounds` times, and records how long it takes to serve again.
-    async fn restart(&mut self, row: Row, rounds: u32) -> Result<()> {
-        if Section::Restart.excludes(self.cluster.store).is_some() {
-            return Ok(());
-        }
-        for _ in 0..rounds {
-            let follower = self.cluster.kill_follower().await?;
-            let time = self.cluster.restart(follower).await?;
-            self.record(row.clone(), time.as_secs_f64() * 1e3);
-        }
-        Ok(())
-    }
-
-    /// Returns how long it takes to list all keys while the clients described by `writers` send
-    /// puts. Fails unless the list has `key_count` keys.
-    async fn list_beside(&self, writers: Point, key_count: u32) -> Result<Duration> {
-        let list = async {
-            tokio::time::sleep(Duration::from_secs_f64(self.seconds / 4.0)).await;
-            self.cluster.list(key_count).await
-        };
-        tokio::select! {
-            time = list => time,
-            ended = self.cluster.run(writers, Plan::Seconds(WAIT_MAX.as_secs_f64())) => {
-                ended?;
-                bail!("the writers have ended before the list")
-            }
-        }
-    }
-
-    /// Measures the puts of the clients described by `writers`, while another client lists all keys
-    /// again and again. Fails unless each list has `key_count` keys.
-    async fn write_beside_lists(&self, writers: Point, key_count: u32) -> Result<Figures> {
-        let lists = async {
-            loop {
-                self.cluster.list(key_count).await?;
-            }
-        };
-        let figures = tokio::select! {
-            failed = lists => failed,
-            figures = self.cluster.run(writers, Plan::Seconds(2.0 * self.seconds)) => figures,
-        }?;
-        ensure!(figures.errors == 0, "a put beside a list has failed");
-        Ok(figures)
-    }
-
-    async fn rate(&mut self, row: Row, point: Point) -> Result<Figures> {
-        let figures = self.measure(&row.name, point).await?;
-        self.record(row, figures.per_second);
-        Ok(figures)
-    }
-
-    /// Runs the load `point` for `self.seconds`, and returns its rate and latency without recording
-    /// them. `name` identifies the measurement in the report's notes and in errors.
-    async fn measure(&mut self, name: &str, point: Point) -> Result<Figures> {
-        probe::wait_for_idle_disk().await;
-        let figures = self.cluster.run(point, Plan::Seconds(self.seconds)).await?;
-        if figures.errors > 0 {
-            self.cluster.show_logs();
-            let text = format!("{} requests failed in \"{name}\"", figures.errors);
-            self.report.note(self.cluster.store, &text);
-        }
-        ensure!(!figures.latency_us.is_empty(), "no request succeeded in \"{name}\"");
-        Ok(figures)
-    }
-
-    async fn rate_and_latency(&mut self, name: &str, point: Point) -> Result<()> {
-        // The puts in the README are those of the steady state.
-        let is_get = point.operation == Get;
-        let row = rate(Section::Throughput, name.into()).in_readme(is_get && point.connections > 1);
-        let figures = self.rate(row, point).await?;
-        for (quantile, what) in [(0.5, "median latency"), (0.99, "p99 latency"), (1.0, "slowest")] {
-            let row = Row::new(Section::Latency, format!("{name}: {what}"), Unit::Ms);
-            let row = row.in_readme(is_get && point.connections == 1 && quantile == 0.5);
-            self.record(row, figures.latency_ms(quantile));
-        }
-        Ok(())
-    }
-
-    async fn place_on_curve(&mut self, curve: Curve, x: u32, puts: Point) -> Result<()> {
-        for (operation, name) in [(Put, "puts"), (Get, "gets")] {
-            let mut row = rate(Section::Growth, format!("{name}, {curve}: {}", curve.label(x)));
-            row.place = Some(ChartPlace { curve, operation, x });
-            self.rate(row, Point { operation, ..puts }).await?;
-        }
-        Ok(())
-    }
-
-    fn record(&mut self, row: Row, value: f64) {
-        self.report.record(self.cluster.store, row, value);
     }
 }
