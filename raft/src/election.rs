@@ -188,7 +188,7 @@ impl Raft {
     pub(crate) fn handle_request_vote_reply(&mut self, from: NodeId, vote_granted: bool) {
         // Our request is sent once our own vote is on disk, so an earlier answer is to another
         // request.
-        if self.saves.saved_hard_state() != self.hard_state {
+        if self.has_unsaved_vote() {
             return;
         }
         if let Role::Candidate(tally) = &mut self.role {
@@ -199,7 +199,7 @@ impl Raft {
 
     /// Counts a candidate's own vote, provided that it is on disk.
     pub(crate) fn count_own_vote(&mut self) {
-        let is_saved = self.saves.saved_hard_state() == self.hard_state;
+        let is_saved = !self.has_unsaved_vote();
         if let Role::Candidate(tally) = &mut self.role
             && is_saved
         {
