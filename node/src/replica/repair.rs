@@ -236,6 +236,19 @@ mod tests {
     }
 
     #[test]
+    fn the_members_are_recorded_only_once_the_log_is_saved_as_far_as_they_are_applied() {
+        let Member { mut node, .. } = Member::leader();
+        let saved = node.raft().log().stable_index();
+        let is_recorded = [saved.next(), saved].map(|applied| {
+            let roster = data::Roster { is_sole_voter: true, bytes: Vec::new() };
+            node.replica.repairs.next_roster = Some((applied, roster));
+            node.replica.record_applied();
+            node.store().promised().roster.is_sole_voter
+        });
+        assert_eq!(is_recorded, [false, true]);
+    }
+
+    #[test]
     fn a_node_that_is_refetching_lost_entries_refuses_logins_and_stale_reads() {
         let Member { mut node, .. } = Member::leader();
         let roster = Roster::decode(&Roster::encode(&node.state, node.replica.id())).unwrap();
