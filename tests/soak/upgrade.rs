@@ -5,6 +5,7 @@ mod archive; // `kvarchive` before and after the upgrade
 pub(crate) mod arm64; // two architectures instead of two versions
 mod http; // retries of keyed writes
 pub(crate) mod mixed; // two versions with a full key history
+mod retained; // the way back while log is retained for a member
 mod too_old; // the last release after the level has risen
 mod version; // the programs of one version
 mod workload; // the clients, and what they check
@@ -95,6 +96,7 @@ pub(crate) fn run(release_dir: &Path) -> bool {
     test.cluster.wait_equal();
     too_old::expect_refusals(&mut test.cluster, &old, &new);
     too_old::go_back(test.cluster, &old, &pinned_keys);
+    retained::go_back(&old, &new);
     true
 }
 
