@@ -1,15 +1,15 @@
 //! Snapshots, compaction of the log, and installation of a received snapshot. Part of [`Store`].
 //!
-//! **Compaction.** The *base* is the entry before the first that a start needs. `compact` raises it,
-//! never beyond the newest snapshot. A segment is deleted, or kept for recycling, when all its
+//! **Compaction.** The *base* is the entry before the first that a start needs. `compact` raises
+//! it, never beyond the newest snapshot. A segment is deleted, or kept for recycling, when all its
 //! entries are at or below the base, oldest first, with a sync of the directory each time. The
 //! current segment always stays, and every batch repeats the hard state, so nothing is lost with
 //! the deleted ones. After a restart the log begins with the first remaining entry, which may be
 //! below the old base.
 //!
 //! **Retention.** `retain` raises the base, too, but the entries can be read until `compact` drops
-//! them: see `log::retained`. Instead of deleting their segments, `trim_slice` makes `promised` name
-//! a later first segment. So a start takes them for leftovers, as every earlier version does.
+//! them: see `log::retained`. Instead of deleting their segments, `trim_slice` makes `promised`
+//! name a later first segment. So a start takes them for leftovers, as every earlier version does.
 //!
 //! **Installation.** A snapshot from the leader replaces a log that does not have the snapshot's
 //! last entry. First the snapshot is completed, synced and renamed. Then a *base batch* makes the
