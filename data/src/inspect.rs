@@ -135,7 +135,9 @@ pub fn inspect(disk: &mut dyn Disk, visit: &mut impl FnMut(Record<'_>)) -> io::R
         // any.
         let is_first = expected == SegmentName::FIRST;
         let may_be_first = is_first && (has_snapshot || begins_with_first_entry(&bytes));
-        if expected < name && !may_be_first {
+        // Those that a start skips are deleted in any order.
+        let is_skipped = has_snapshot && promised.as_ref().is_some_and(|it| name <= it.first);
+        if expected < name && !may_be_first && !is_skipped {
             visit(Record::Bad {
                 segment: expected,
                 offset: 0,

@@ -115,7 +115,8 @@ pub struct Store {
     free_bytes_max: Option<u64>,
     /// The first segment that was not deleted.
     oldest: SegmentName,
-    /// The number of unneeded segments that were retained. So many may wait to be deleted.
+    /// The largest number of retained segments that have become unneeded at once, less those that
+    /// are deleted. So many may wait for that.
     released_count: u64,
     snapshots: Snapshots,
     /// A large file that is being freed.

@@ -55,8 +55,8 @@ pub struct Promised {
     /// the higher number marks the newer copy.
     pub(crate) sequence: u64,
     pub hard_state: HardState,
-    /// The lowest segment that can belong to the log. Earlier ones are from a damaged log, and are
-    /// set aside.
+    /// The lowest segment that can belong to the log. Earlier ones are from a damaged log or were
+    /// retained, and a start sets them aside.
     pub(crate) first: SegmentName,
     /// The last segment of the log.
     pub segment: SegmentHeader,

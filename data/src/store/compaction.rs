@@ -282,7 +282,7 @@ impl Store {
         } else {
             self.retained = Retained::default();
         }
-        self.released_count += self.oldest_needed().0 - needed_before.0;
+        self.released_count = self.released_count.max(self.oldest_needed().0 - needed_before.0);
         self.raise_base(to);
         self.ensure_not_poisoned()
     }
@@ -411,7 +411,7 @@ impl Store {
             || !self.snapshots.garbage.is_empty()
             || self.may_delete_set_aside()
             || self.oldest < self.oldest_needed()
-            || self.first_for_start() < self.oldest_placed()
+            || self.would_start_read_retained()
             || self.snapshots.removable().is_some();
         unneeded || self.free.count() > self.free_count_max()
     }
@@ -463,6 +463,11 @@ impl Store {
                     store.snapshots.forget(last);
                     snapshot_path(last)
                 }
+                None if store.would_start_read_retained() => {
+                    let first = store.oldest_placed();
+                    store.change_record(|promised| promised.first = first);
+                    return Ok(());
+                }
                 None if store.may_delete_set_aside() && !store.trim_falls_behind() => {
                     store.repairs.set_aside.remove(0)
                 }
@@ -476,11 +481,6 @@ impl Store {
                     store.garbage =
                         store.free.discard(&mut *store.disk, is_urgent).map_err(failed)?;
                     store.expect_sync(LOG_DIR, "removing");
-                    return Ok(());
-                }
-                None if store.unneeded_count() == 0 => {
-                    let first = store.oldest_placed();
-                    store.change_record(|promised| promised.first = first);
                     return Ok(());
                 }
                 None => {
@@ -517,6 +517,12 @@ impl Store {
     /// Returns the first segment that holds an entry after the base, or else the current segment.
     fn oldest_placed(&self) -> SegmentName {
         self.places.front().map_or(self.current.header.name, |place| place.segment())
+    }
+
+    /// Whether a start would read segments that are retained, or were so and are not deleted yet.
+    fn would_start_read_retained(&self) -> bool {
+        let has_any = self.retained.first_index().is_some() || 0 < self.released_count;
+        has_any && self.first_for_start() < self.oldest_placed()
     }
 
     /// Returns the first segment that a start would read.

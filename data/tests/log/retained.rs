@@ -1,6 +1,6 @@
 //! Tests of the entries that stay on disk for readers who are behind.
 
-use data::{DiskCall, Store, StoreError};
+use data::{Disk, DiskCall, Record, Store, StoreError};
 use raft::Index;
 
 use crate::common::{
@@ -98,4 +98,24 @@ fn deleting_many_retained_segments_is_not_urgent() {
     let Log { mut store, .. } = retaining();
     store.compact(Index(COVERED)).expect("the disk is healthy");
     assert!(store.needs_trim() && !store.trim_is_urgent());
+}
+
+#[test]
+fn deleting_becomes_urgent_if_retained_segments_are_released_one_by_one_and_pile_up() {
+    let Log { mut store, .. } = retaining();
+    for to in 2..=COVERED {
+        store.compact(Index(to)).expect("the disk is healthy");
+    }
+    assert!(store.trim_is_urgent());
+}
+
+#[test]
+fn a_gap_among_the_segments_that_a_start_skips_is_no_damage() {
+    let Log { mut disk, mut store, .. } = retaining();
+    store.record_reach().expect("the disk is healthy");
+    disk.remove(&segments_in_use(&disk)[3]).expect("it exists");
+    data::inspect(&mut disk, &mut |record| {
+        assert!(!matches!(record, Record::Bad { .. }), "{record:?}");
+    })
+    .expect("the disk is healthy");
 }
