@@ -50,6 +50,10 @@ impl Replica {
             let next = |is_slow| Period { end_us, received_bytes, written_bytes, is_slow };
             let period = match periods.remove(&peer) {
                 None => next(false),
+                // The time in which it was down does not count.
+                Some(period) if !period.is_slow && period.received_bytes == received_bytes => {
+                    next(false)
+                }
                 Some(period) if now_us < period.end_us => period,
                 Some(period) => {
                     // One that receives nothing is down or stalled, which is reported as such.

@@ -409,6 +409,22 @@ fn a_member_is_reported_while_it_is_slower_than_the_writers() {
 
 #[test]
 #[ignore = "full tier"]
+fn a_member_is_not_called_slow_for_the_time_in_which_it_was_down() {
+    let Lagging { mut cluster, leader, behind } = with_absent_member();
+    for step in 0..100 {
+        if step == 60 {
+            cluster.set_bytes_per_ms(behind, 400);
+            cluster.start(behind);
+        }
+        cluster.write(leader, &Op::put(b"k", &vec![1; 20_000]));
+        cluster.run_for_ms(100);
+    }
+    assert!(cluster.status(behind).setup.awaited_snapshot.is_some());
+    assert!(!health_findings(&cluster, leader).contains("slower than the writers"));
+}
+
+#[test]
+#[ignore = "full tier"]
 fn a_member_gains_on_writers_that_keep_the_disks_busy() {
     let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
     let leader = cluster.one_leader();

@@ -46,7 +46,7 @@ impl SnapshotPolicy<'_> {
         };
         is_cheaper
             && needed.disk_bytes <= self.snapshots.retained_bytes_max
-            && !self.is_space_short(state)
+            && !(self.is_space_short(state) || self.has_run_out_of_space(state))
             && self.store.repair_index(self.raft.snapshot().index) <= catch_up.needs_after
     }
 
@@ -54,6 +54,11 @@ impl SnapshotPolicy<'_> {
     fn needing(&self, last: Index) -> impl Iterator<Item = &CatchUp> {
         let present = self.raft.log().base().index..last;
         self.snapshots.catch_ups.values().filter(move |one| present.contains(&one.needs_after))
+    }
+
+    /// Whether a write has found the disk full. A quota does not show in its free space.
+    fn has_run_out_of_space(&self, state: &State) -> bool {
+        self.store.no_space() || self.lacks_space_for_snapshot(state)
     }
 
     fn log_limit(&self) -> u64 {
