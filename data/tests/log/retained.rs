@@ -8,8 +8,8 @@ use crate::common::{
 };
 use crate::snapshots::{content, id, take};
 
-const LAST: u64 = 200;
-const COVERED: u64 = 190;
+const LAST: u64 = 302;
+const COVERED: u64 = 290;
 
 fn entry_at(index: u64) -> Vec<u8> {
     entry(2, &content(usize::try_from(index * 7).expect("it is small")))

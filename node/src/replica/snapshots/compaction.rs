@@ -36,10 +36,11 @@ impl SnapshotPolicy<'_> {
         let snapshot_len = self.store.snapshot().map_or(0, |snapshot| snapshot.len);
         let limit = self.log_limit();
         let bounds = &self.config.bounds;
-        let is_cheaper = if !catch_up.is_advancing() {
+        let is_strict = limit < STRICT_LOG_BYTES && snapshot_len <= bounds.chunk_bytes_max as u64;
+        let is_cheaper = if is_strict {
+            catch_up.snapshot.is_some() && needed.entry_bytes <= limit
+        } else if !catch_up.is_advancing() {
             needed.disk_bytes <= snapshot_len
-        } else if limit < STRICT_LOG_BYTES && snapshot_len <= bounds.chunk_bytes_max as u64 {
-            needed.entry_bytes <= limit
         } else {
             // Its link or disk is the limit. The margin pays for starting over.
             needed.entry_bytes <= snapshot_len.saturating_add(limit.max(bounds.log_bytes_default))
