@@ -285,14 +285,15 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
     let mut cluster = Cluster::start(3);
     let number = cluster.follower();
     cluster.kill(number);
-    let disk = SmallDisk::mount(&cluster.nodes[number].data_dir, 24 << 20);
+    let disk = SmallDisk::mount(&cluster.nodes[number].data_dir, 64 << 20);
     cluster.nodes[number].wrapper = disk.wrapper();
     cluster.start_node(number);
     cluster.wait_healthy();
     disk.fill_except(64 << 10);
     let pid = cluster.pid(number);
     let mut client = Client::new(&cluster.endpoints(), WAIT_MAX);
-    for key in 0..100 {
+    // That is more than the follower takes into its memory.
+    for key in 0..200 {
         client
             .put(&format!("k{key:05}"), value(key, 64 << 10))
             .expect("the others have disk space");
@@ -313,7 +314,7 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
         raw.request(
             1,
             &Request::Read(Query::Events(EventsRead::watch(
-                RangeRead { from: b"k00099".into(), keys_only: true, ..RangeRead::default() },
+                RangeRead { from: b"k00199".into(), keys_only: true, ..RangeRead::default() },
                 since,
                 50,
             ))),
@@ -323,7 +324,7 @@ fn a_follower_with_a_full_disk_does_not_hinder_the_others_and_catches_up() {
     disk.free();
     cluster.wait_equal();
     assert_eq!(cluster.pid(number), pid, "it never stopped");
-    expect_all(&mut client, "k", 100, 64 << 10);
+    expect_all(&mut client, "k", 200, 64 << 10);
 }
 
 #[test]
