@@ -462,9 +462,10 @@ fn leases_stop_as_soon_as_commits_need_a_member_that_is_far_behind() {
         cluster.run_for_ms(40);
     }
     cluster.set_bytes_per_ms(behind, 1_000);
+    cluster.set_sync_ms(behind, 150); // which raises the timeouts once it is needed
     cluster.start(behind);
     cluster.run_for_ms(3_000);
-    cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 200 }));
+    cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 400 }));
     cluster.run_for_ms(50);
     cluster.kill(healthy);
     cluster.run_for_ms(4_000);
