@@ -27,12 +27,14 @@ pub(super) fn go_back(old: &Version, new: &Version) {
     cluster.wait_equal();
     let (leader, absent) = cluster.leader_and_follower();
     let dir = cluster.nodes[leader].data_dir.join("log");
-    let segment_count = || dir.read_dir().expect("the log").count();
-    let usual_count = segment_count();
+    let log_mib = || {
+        let files = dir.read_dir().expect("the log").flatten();
+        files.flat_map(|file| file.metadata()).map(|file| file.len()).sum::<u64>() >> 20
+    };
     cluster.kill(absent);
-    write(60..100);
-    let retaining_count = segment_count();
-    assert!(usual_count + 20 < retaining_count, "{usual_count} and {retaining_count} segments");
+    write(60..110);
+    let retaining_mib = log_mib();
+    assert!(50 <= retaining_mib, "the log has only {retaining_mib} MiB");
 
     cluster.kill_all();
     for node in &mut cluster.nodes {
@@ -41,13 +43,14 @@ pub(super) fn go_back(old: &Version, new: &Version) {
     cluster.start_all();
     cluster.wait_healthy();
     cluster.wait_equal();
-    for number in 0..100 {
+    for number in 0..110 {
         let record = clerk.get([number]).expect("the cluster serves").record;
         let is_intact = record.is_some_and(|record| record.value == vec![number; VALUE_LEN]);
         assert!(is_intact, "key {number} is lost");
     }
-    wait_until("the retained segments are deleted", WAIT_MAX, || {
-        segment_count() < usual_count + 10
-    });
-    println!("{} has started beside {retaining_count} segments, and deleted them", old.number);
+    wait_until("the retained segments are deleted", WAIT_MAX, || log_mib() < retaining_mib - 20);
+    println!(
+        "{} has started beside {retaining_mib} MiB of retained log, and deleted it",
+        old.number
+    );
 }
