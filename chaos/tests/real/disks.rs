@@ -58,6 +58,36 @@ fn acknowledged_writes_survive_power_cuts_of_all_nodes() {
     assert_eq!(up.kvcli(&["get", "marks"]).expect_code(0).stdout, b"xxx");
 }
 
+#[test]
+fn a_power_cut_does_not_undo_the_healing_of_a_full_disk() {
+    if lacks("a_power_cut_does_not_undo_the_healing_of_a_full_disk") {
+        return;
+    }
+    let up = Up::start(1);
+    up.kvcli(&["put", "mark", "x"]).expect_code(0);
+    up.inject("disk-full n1");
+    up.chaos(&["heal"]).expect_code(0);
+    up.inject("power-cut n1");
+    assert_eq!(up.kvcli(&["get", "mark"]).expect_code(0).stdout, b"x");
+}
+
+#[test]
+fn a_node_answers_while_its_write_hangs_in_the_kernel() {
+    if lacks("a_node_answers_while_its_write_hangs_in_the_kernel") {
+        return;
+    }
+    let up = Up::start(1);
+    up.kvcli(&["put", "mark", "x"]).expect_code(0);
+    // A stall may also catch one of the rare calls that block.
+    wait_until("a read is answered during a stall", WAIT_MAX, || {
+        up.inject("slow-disk n1 1h");
+        up.kvcli(&["--timeout=200ms", "put", "stalled", ""]).expect_one_of(&[3, 4]);
+        let read = up.kvcli(&["--timeout=2s", "get", "mark"]);
+        up.chaos(&["heal"]).expect_code(0);
+        read.stdout == b"x"
+    });
+}
+
 /// A library that takes the sync out of each write through AIO, and skips `fdatasync`.
 const NO_SYNC: &str = r#"
 #define _GNU_SOURCE

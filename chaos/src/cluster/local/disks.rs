@@ -144,6 +144,11 @@ impl Disk {
         restored.map_err(|error| Exit::Io.with_message(format!("cannot restore power: {error}")))
     }
 
+    /// Makes what chaos has done to the node's files durable, so that no power cut undoes it.
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.device.as_ref().map_or(Ok(()), |(device, _)| device.image().sync())
+    }
+
     fn device(&mut self) -> Result<&mut Device, Failure> {
         self.device.as_mut().map(|(device, _)| device).ok_or_else(|| {
             let why = device::check_support(FileSystem::default()).err();

@@ -144,7 +144,7 @@ impl Local {
             | ProcessFault::ClockSkew(_)
             | ProcessFault::Pause => {}
         }
-        Ok(())
+        self.disks[at].sync().map_err(cannot("sync its disk"))
     }
 
     /// Replaces the stopped node `at` by a new member with the same name and no data.
@@ -227,7 +227,7 @@ impl Local {
                     .map_err(cannot("remove its old directory"))?;
             }
         }
-        Ok(())
+        self.disks[damage.node].sync().map_err(cannot("sync its disk"))
     }
 
     /// Waits until a restarted node either replies or exits, and returns whether it replied.

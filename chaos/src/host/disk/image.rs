@@ -85,6 +85,11 @@ impl Image {
         self.mount_point().join(self.home.file_name().unwrap_or_default())
     }
 
+    /// Syncs the whole file system, which must be mounted.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        Ok(nix::unistd::syncfs(File::open(self.mount_point())?)?)
+    }
+
     /// Mounts `device`, which serves this image, for the node.
     pub(super) fn mount(&self, device: &LoopDevice) -> io::Result<()> {
         device.mount(self.file_system, &self.mount_point())?;
