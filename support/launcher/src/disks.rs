@@ -33,11 +33,11 @@ impl Disks {
         };
         let mut disks = Disks { lender, orders, are_devices: false };
         let mut lines = BufReader::new(output).lines();
+        let mut next_line =
+            || lines.next().ok_or_else(|| io::Error::other("chaos has made no disks"))?;
+        disks.are_devices = next_line()?.parse().map_err(io::Error::other)?;
         for node in nodes {
-            let line =
-                lines.next().ok_or_else(|| io::Error::other("chaos has made no disks"))??;
-            node.wrapper = line.split('\t').map(String::from).collect();
-            disks.are_devices = line.starts_with("nsenter");
+            node.wrapper = next_line()?.split('\t').map(String::from).collect();
         }
         Ok(disks)
     }

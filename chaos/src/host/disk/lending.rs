@@ -1,9 +1,10 @@
 //! Lends emulated disks to another program, such as the benchmark. `launcher::Disks` is the other
 //! side.
 //!
-//! For each data directory, it prints a line with the words to put before a command that is to use
-//! that disk, separated by tabs. Then it reads lines with the number of a disk and the delay of its
-//! syncs in microseconds, until its input ends.
+//! Its first line, `true` or `false`, says whether the disks are block devices. For each data
+//! directory, it prints a line with the words to put before a command that is to use that disk,
+//! separated by tabs. Then it reads lines with the number of a disk and the delay of its syncs in
+//! microseconds, until its input ends.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +27,7 @@ pub(crate) fn lend(speed: Option<&str>, homes: &[PathBuf]) -> io::Result<()> {
     let has_devices = device::check_support(FileSystem::default()).is_ok();
     let _devices = has_devices.then(|| create_devices(homes, timing)).transpose()?;
     let own = std::process::id();
+    println!("{has_devices}");
     for home in homes {
         if has_devices {
             println!("nsenter\t--target={own}\t--mount\t--");
