@@ -225,7 +225,7 @@ pub(crate) fn recover(
         repairs.found_in_log(segment, damage);
     }
     repairs.without_parity = log.without_parity;
-    let SegmentHeader { name, size, salt, .. } = promised.segment;
+    let SegmentHeader { name, size, .. } = promised.segment;
     let file = disk.open(&name.path()).map_err(io_error(name))?;
     let used = log.end;
     let mut current = Segment { header: promised.segment, file };
@@ -234,9 +234,9 @@ pub(crate) fn recover(
     }
     if used < current.header.size {
         // Write the end mark again, which also cuts off a torn batch.
-        let mark = salt.end_mark(size - used);
+        let mark = promised.segment.end_mark(used);
         let zeros = log.remains.iter().map(|offset| (*offset, &[0][..]));
-        for (offset, bytes) in zeros.chain([(used, mark)]) {
+        for (offset, bytes) in zeros.chain([(used, &mark[..])]) {
             current.file.start(Request::Write { offset, parts: &[bytes], is_synced: false });
             finish_request(disk).map_err(io_error(name))?;
         }

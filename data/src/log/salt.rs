@@ -38,8 +38,8 @@ impl Salt {
         LE::read_u32(&self.0[4..])
     }
 
-    /// Returns the marker to write after the last batch, if the segment has `bytes_left` bytes left
-    /// there. A full segment has no end mark.
+    /// Returns the bytes with which the end mark begins, if the segment has `bytes_left` bytes left
+    /// after its last batch. A full segment has no end mark.
     pub(crate) fn end_mark(&self, bytes_left: u64) -> &[u8] {
         if self.0.len() as u64 <= bytes_left { &self.0 } else { &[] }
     }

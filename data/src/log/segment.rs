@@ -15,8 +15,9 @@
 //! names the segment in `promised`. That batch says where the log ended before, so the loss of the
 //! previous segment's last batches is noticed.
 //!
-//! The end mark is the salt. Each batch overwrites it, and has a new one after it unless the
-//! segment is full.
+//! The end mark is the salt, and then its own offset in 8 bytes, which are zeros in segments of
+//! 0.4.0 and earlier. Each batch overwrites it, and has a new one after it unless the segment is
+//! full.
 //!
 //! The oldest segments are deleted one by one once a snapshot covers them. If a segment that is
 //! still needed is missing, the log begins after the end of the newest snapshot, which is noticed.
@@ -81,6 +82,23 @@ impl SegmentHeader {
     /// Returns the location and salt for the checksums of the batch at this offset.
     pub(crate) fn location(&self, offset: u64) -> BatchLocation {
         BatchLocation { cluster_id: self.cluster_id, segment: self.name, offset, salt: self.salt }
+    }
+
+    /// Returns the bytes to write after a last batch that ends at `offset`.
+    pub(crate) fn end_mark(&self, offset: u64) -> Vec<u8> {
+        let bytes_left = self.size.checked_sub(offset).expect("the batch fits into the segment");
+        match self.salt.end_mark(bytes_left) {
+            [] => Vec::new(),
+            salt => [salt, &offset.to_le_bytes()].concat(),
+        }
+    }
+
+    /// Returns whether `bytes`, found at `offset`, begin with an end mark that was written for
+    /// another place.
+    pub(crate) fn is_misplaced_end_mark(&self, bytes: &[u8], offset: u64) -> bool {
+        let rest = bytes.strip_prefix(&self.salt.number().to_le_bytes());
+        let named = rest.and_then(<[u8]>::first_chunk).map(|named| u64::from_le_bytes(*named));
+        named.is_some_and(|named| named != 0 && named != offset)
     }
 
     /// Decodes the header of a whole segment file, found as `name` in the log of `cluster_id`.
@@ -195,10 +213,7 @@ impl Segment {
         let trailer = trailer::encode(&self.header, start, &[head, &batch, entries, body_end]);
         let end =
             location.offset + (batch.len() + entries.len() + zeros.len() + trailer.len()) as u64;
-        let bytes_left =
-            self.header.size.checked_sub(end).expect("the batch fits into the segment");
-        let end_mark = location.salt.end_mark(bytes_left);
-        let parts = &[head, &batch, entries, zeros, &trailer, end_mark];
+        let parts = &[head, &batch, entries, zeros, &trailer, &self.header.end_mark(end)];
         self.file.start(Request::Write { offset: start, parts, is_synced: true });
         end
     }

@@ -150,6 +150,11 @@ pub(crate) fn has_tag(block: &[u8], segment: &SegmentHeader) -> bool {
     block.get(4..8) == Some(segment.salt.tag())
 }
 
+/// Returns whether `block` begins like the trailer of a batch at the offset `start`.
+pub(crate) fn begins_for(block: &[u8], start: u64, segment: &SegmentHeader) -> bool {
+    has_tag(block, segment) && block.get(8..12).is_some_and(|it| start == LE::read_u32(it).into())
+}
+
 fn block_start(offset: usize) -> usize {
     offset - offset % BLOCK_LEN
 }

@@ -52,8 +52,8 @@ pub(super) struct LogReader {
     headers_end: u64,
     /// Whether an end mark follows the last valid header, and no sign of a later write.
     has_end_mark: bool,
-    /// The offsets of the trailers and end marks beyond the block at `headers_end`. They are all
-    /// that is left of a write whose first block is missing.
+    /// The offsets of the trailers and end marks from `headers_end` on, apart from an end mark that
+    /// belongs there. They are all that is left of a write whose first block is missing.
     pub(super) remains: Vec<u64>,
     /// The most up-to-date entry that the log is known to have had, according to the metadata file
     /// `promised` or a later batch header.
@@ -188,8 +188,9 @@ impl LogReader {
         let rest = bytes.get(to_usize(self.headers_end)..).unwrap_or_default();
         let end_mark = header.salt.end_mark(rest.len() as u64);
         let blocks = (self.headers_end..).step_by(BLOCK_LEN).zip(rest.chunks(BLOCK_LEN));
+        let is_misplaced = header.is_misplaced_end_mark(rest, self.headers_end);
         self.remains = blocks
-            .skip(1)
+            .skip(usize::from(!is_misplaced))
             .filter(|(_, block)| block.starts_with(end_mark) || trailer::has_tag(block, &header))
             .map(|(offset, _)| offset)
             .collect();

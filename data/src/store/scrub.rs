@@ -55,6 +55,9 @@ pub(crate) struct SegmentCheck {
     batch: Option<BatchCheck>,
     /// The offset and header of the batch whose trailer begins at `offset`.
     trailer_of: Option<(u64, BatchHeader)>,
+    /// The offset of the end mark, while the rest of the segment is searched for a trailer that
+    /// shows a batch in its place.
+    end_mark: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -67,7 +70,14 @@ struct BatchCheck {
 
 impl SegmentCheck {
     pub(crate) fn new(name: SegmentName) -> SegmentCheck {
-        SegmentCheck { name, offset: 0, header: None, batch: None, trailer_of: None }
+        SegmentCheck {
+            name,
+            offset: 0,
+            header: None,
+            batch: None,
+            trailer_of: None,
+            end_mark: None,
+        }
     }
 
     /// Checks the next slice of a segment file of `file_len` bytes for damage. Its batches must end
@@ -97,6 +107,14 @@ impl SegmentCheck {
                 .ok()
                 .and_then(|at| slice.get(at..))
                 .unwrap_or_default();
+            if let Some(mark) = self.end_mark {
+                let is_trailer = |block| trailer::begins_for(block, mark, &segment_header);
+                if rest.chunks(BLOCK_LEN).any(is_trailer) {
+                    return damaged(mark, Damage::Batch(BatchDamage::Header));
+                }
+                self.offset += rest.len() as u64;
+                return Ok(size <= self.offset);
+            }
             if let Some(BatchCheck { offset, header, crc }) = &mut self.batch {
                 let body_end = *offset + BATCH_HEADER_LEN as u64 + u64::from(header.body_len);
                 let part = usize::try_from(body_end - self.offset)
@@ -137,11 +155,12 @@ impl SegmentCheck {
                     let crc = location.checksum(&[]);
                     self.batch = Some(BatchCheck { offset: self.offset, header, crc });
                 }
-                // The salt is the end mark of a segment.
+                // The salt is the end mark of a segment. A misdirected write may have put it here.
                 None if end.contains(&self.offset)
                     && bytes.starts_with(&salt.number().to_le_bytes()) =>
                 {
-                    return Ok(true);
+                    self.end_mark = Some(self.offset);
+                    continue;
                 }
                 None => return damaged(self.offset, Damage::Batch(BatchDamage::Header)),
             }

@@ -220,6 +220,19 @@ fn a_cut_is_recorded_if_only_an_end_mark_further_on_shows_that_a_batch_was_writt
 }
 
 #[test]
+fn a_cut_is_recorded_if_the_end_mark_has_moved_to_the_place_of_a_destroyed_batch() {
+    let log = log_ending_with(3);
+    let batch = log.last_batch();
+    let end = usize::try_from(batch.offset + batch.len).unwrap();
+    let content = log.disk.content(&batch.path).unwrap();
+    for offset in blocks(&batch).into_iter().chain([end]) {
+        log.disk.rot(&batch.path, offset, Rot::ZeroedBlock, 0);
+    }
+    copy_block(&log.disk, &batch.path, blocks(&batch)[0], &content[end..]);
+    assert_eq!(cut_of(&log.disk), Some(Cut { after: Index(2), term: Term(1) }));
+}
+
+#[test]
 fn no_crash_during_recovery_erases_the_evidence_of_a_cut_before_the_cut_is_recorded() {
     let log = log_ending_with(3);
     let batch = log.last_batch();
@@ -282,6 +295,25 @@ fn the_scrub_finds_a_damaged_trailer() {
     log.disk.rot(&batch.path, *blocks(&batch).last().unwrap(), Rot::FlippedBit, 0);
     while !log.store.scrub_slice().unwrap() {}
     let expected = format!("{}: bad batch trailer at offset {}", batch.path, batch.offset);
+    assert_eq!(log.store.damage(), Some(&*expected));
+}
+
+#[test]
+fn the_scrub_finds_an_end_mark_in_place_of_a_batch_without_entries() {
+    let mut log = log_ending_with(3);
+    let before = log.disk.fork();
+    let next = log.content.last_index() + 1;
+    log.save(vote(2, 1), next, &[]);
+    let batch = log.last_batch();
+    log.save(vote(2, 1), next, &[entry(2, &content(200_000))]); // it needs a new segment
+    assert_ne!(log.last_batch().path, batch.path);
+    while !log.store.scrub_slice().unwrap() {}
+    assert_eq!(log.store.damage(), None);
+
+    let offset = blocks(&batch)[0];
+    copy_block(&log.disk, &batch.path, offset, &before.content(&batch.path).unwrap()[offset..]);
+    while !log.store.scrub_slice().unwrap() {}
+    let expected = format!("{}: bad batch header at offset {offset}", batch.path);
     assert_eq!(log.store.damage(), Some(&*expected));
 }
 

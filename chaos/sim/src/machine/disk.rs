@@ -515,7 +515,7 @@ struct Header {
 
 const HEADER_LEN: usize = 64;
 /// The length of the end mark, which is written after each batch and overwritten by the next.
-const END_MARK_LEN: usize = 8;
+const END_MARK_LEN: usize = 16;
 const ENTRY_HEADER_LEN: usize = 24;
 
 // The offsets of the fields of a batch header.
