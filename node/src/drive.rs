@@ -33,7 +33,7 @@ impl Node {
             || requests.has_work(replica.clock.now_us)
             || self.is_transfer_over()
             || replica.announcements.has_new_addresses()
-            || replica.announcements.own.starts.is_empty()
+            || self.must_record_start()
             || replica.digests.is_changed()
             || replica.snapshot_policy().has_work(state)
     }
@@ -78,6 +78,12 @@ impl Node {
     /// Whether committed entries wait to be applied.
     pub(crate) fn has_backlog(&self) -> bool {
         self.state.last_applied().index < self.apply_until
+    }
+
+    /// Whether this start of the process is still to be recorded, and the committed log is applied
+    /// so that it shows which earlier starts may be forgotten.
+    fn must_record_start(&self) -> bool {
+        self.replica.announcements.own.starts.is_empty() && !self.has_backlog()
     }
 
     /// Goes on with the work whose request to the disk has completed. Call it at the beginning of
@@ -285,7 +291,9 @@ impl Node {
     fn react_to_state(&mut self, outbox: &mut impl Outbox) -> Result<(), NodeError> {
         self.replica.expire_leases(&self.state);
         self.replica.fit_history(&self.state);
-        self.replica.record_start(&self.state.members)?;
+        if self.must_record_start() {
+            self.replica.record_start(&self.state.members)?;
+        }
         self.all_applied();
         self.replica.update_roster(&self.state);
         self.compare_digests(outbox)?;

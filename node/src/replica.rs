@@ -375,7 +375,7 @@ impl Replica {
     }
 
     /// Drops applied entries from memory, except those that a follower or an archiver is about to
-    /// get: reading them again would wait for the disk.
+    /// get, so that they need not be read again.
     pub(crate) fn evict(&mut self, applied: Index) {
         let sent = self
             .raft
@@ -550,18 +550,12 @@ impl Replica {
     }
 
     /// Records this start of the process in the data directory, before any peer is greeted, so that
-    /// peers can recognise an old copy of the directory. The committed part of the log is applied
-    /// by then.
+    /// peers can recognise an old copy of the directory.
     pub(crate) fn record_start(&mut self, members: &Members) -> Result<(), StoreError> {
-        if self.announcements.own.starts.is_empty() {
-            let committed = self
-                .announcements
-                .known(members)
-                .announced(self.id())
-                .map(|announced| announced.start);
-            self.announcements.own.starts =
-                self.store.record_start(committed, self.config.incarnation)?;
-        }
+        let committed =
+            self.announcements.known(members).announced(self.id()).map(|announced| announced.start);
+        self.announcements.own.starts =
+            self.store.record_start(committed, self.config.incarnation)?;
         Ok(())
     }
 

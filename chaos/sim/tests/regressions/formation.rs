@@ -1,10 +1,11 @@
 //! Tests of the first election of a cluster, and disks that are wiped before or after it and have
 //! lost their promises.
 
+use node::Bounds;
 use sim::{Cluster, DiskCopy};
 use wire::{Op, Reply};
 
-use crate::{cluster, get, is_append, lose_nothing, stopped};
+use crate::{SEED, cluster, get, is_append, lose_nothing, stopped};
 
 /// Returns whether no other node has a connection with this one.
 fn is_refused(cluster: &mut Cluster, node: usize) -> bool {
@@ -198,6 +199,29 @@ fn a_node_restored_from_a_disk_copy_is_refused_if_it_lacks_acknowledged_entries(
     assert_eq!(cluster.leader(), None, "its vote would have elected a leader");
     cluster.start(leader);
     cluster.agree(b"!", 2);
+}
+
+#[test]
+fn an_old_disk_copy_is_refused_also_after_many_restarts_with_a_long_log() {
+    let mut cluster = Cluster::in_cloud(SEED, 3, Bounds::default());
+    let leader = cluster.one_leader();
+    let copied = (leader + 1) % 3;
+    for _ in 0..4 {
+        cluster.write(leader, &Op::put(b"k", &vec![1; 200_000]));
+        cluster.run_for_ms(100);
+    }
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill(copied);
+        cluster.start(copied);
+        cluster.run_for_ms(400);
+    };
+    for _ in 0..=data::limits::STARTS_MAX {
+        restart(&mut cluster);
+    }
+    let old = cluster.copy_disk(copied);
+    restart(&mut cluster);
+    restart_on(&mut cluster, copied, old);
+    assert!(is_refused(&mut cluster, copied));
 }
 
 /// Starts a node on this copy of its disk.
