@@ -136,7 +136,9 @@ impl Replica {
     /// the clients a moment, so it waits for some seconds, unless too many entries wait for the
     /// disk. Returns whether a transfer has begun.
     fn hand_over_if_stalled(&mut self) -> bool {
-        let Some(stalled_us) = self.stalled_us() else { return false };
+        // After an earlier stall, this node expects too little of its own disk.
+        let behind_successor_us = || self.overdue_us(self.commit_us_of(self.raft.successor()?)?);
+        let Some(stalled_us) = self.stalled_us().or_else(behind_successor_us) else { return false };
         // Without a recent commit, all disks may be stalled, and no vote could be saved.
         let heartbeat_us = u64::from(self.config.heartbeat_ticks) * self.config.tick_us;
         let is_committing = self.clock.now_us < self.committed_us + heartbeat_us;

@@ -204,10 +204,14 @@ impl Replica {
     /// Returns for how long the request in flight has been stalled, or `None` if there is none that
     /// takes far longer than expected.
     pub(crate) fn stalled_us(&self) -> Option<u64> {
+        self.overdue_us(self.timing.sync.next_us)
+    }
+
+    /// Returns the age of the request in flight, if that is far more than `expected_us`.
+    pub(super) fn overdue_us(&self, expected_us: u64) -> Option<u64> {
         let age_us = self.clock.now_us - self.timing.busy_since_us?;
-        let expected_us = self.timing.sync.next_us.saturating_mul(TIMEOUT_FACTOR);
-        (expected_us.min(TIMEOUT_US_MAX).max(self.config.election_us_min()) <= age_us)
-            .then_some(age_us)
+        let limit_us = expected_us.saturating_mul(TIMEOUT_FACTOR).min(TIMEOUT_US_MAX);
+        (limit_us.max(self.config.election_us_min()) <= age_us).then_some(age_us)
     }
 
     /// Returns how long this peer may be silent.

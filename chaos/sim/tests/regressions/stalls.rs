@@ -2,7 +2,7 @@
 
 use node::Bounds;
 use sim::{Cluster, RequestId};
-use wire::{NewLease, Op, Reply};
+use wire::{ClaimState, LeaseId, LeaseOp, LockOp, NewLease, Op, Query, Reply, Request};
 
 use crate::troubles::longest_gap_ms;
 use crate::{SEED, get, health_findings};
@@ -45,14 +45,57 @@ fn reads_and_writes_go_on_while_any_one_disk_stalls() {
 #[test]
 fn a_leader_whose_disk_stalls_for_ever_hands_over_and_is_reported() {
     let (mut cluster, leader) = busy(Bounds::default());
-    cluster.write(leader, &Op::put_leased(b"leased", b"v", NewLease::Ttl { ttl_ms: 10_000 }));
     cluster.stall_disk(leader, FOR_EVER_MS);
     let gap_ms = longest_gap_ms(&mut cluster, 4_000);
     assert!(gap_ms <= 40, "no write for {gap_ms} ms");
     assert!(cluster.leader().is_some_and(|new| new != leader));
     assert_eq!(cluster.report().leader_changes, 2);
-    assert!(cluster.peek(leader, b"leased").is_some());
     assert!(health_findings(&cluster, leader).contains("its disk has not answered for 3 s"));
+}
+
+#[test]
+fn a_renewed_lock_outlasts_a_stall_of_the_leaders_disk_and_an_abandoned_key_expires() {
+    let (mut cluster, leader) = busy(Bounds::default());
+    let clerk = cluster.clerk();
+    let mut position_of = |op: Op<'_>| match cluster.done(clerk, op.into()) {
+        Reply::Written(written) => written.position,
+        other => panic!("{other:?}"),
+    };
+    let lease = LeaseId::granted_at(position_of(Op::Lease(LeaseOp::Grant { ttl_ms: 500 })));
+    let claim = LockOp::Claim { name: b"lock", shared: false, lease: lease.into() };
+    let token = position_of(Op::Lock(claim));
+    cluster.write(leader, &Op::put_leased(b"abandoned", b"v", NewLease::Ttl { ttl_ms: 1_000 }));
+    cluster.stall_disk(leader, FOR_EVER_MS);
+    let follower = (leader + 1) % 3;
+    for round in 0..30 {
+        cluster.done(clerk, Op::Lease(LeaseOp::Keep { lease }).into());
+        longest_gap_ms(&mut cluster, 150);
+        if !(4..10).contains(&round) {
+            assert_eq!(cluster.peek(follower, b"abandoned").is_some(), round < 4);
+        }
+    }
+    let query = Query::WaitLock { name: b"lock".to_vec(), token, wait_ms: 0, unused: false };
+    let wait = cluster.request(follower, Request::Read(query));
+    let reply = reply_within(&mut cluster, 50, wait);
+    assert!(matches!(reply, Some(Reply::Claim { state: ClaimState::Held, .. })), "{reply:?}");
+    assert!(cluster.leader().is_some_and(|new| new != leader));
+}
+
+#[test]
+fn a_second_stall_of_the_leaders_disk_holds_up_large_writes_no_longer_than_the_first() {
+    let (mut cluster, leader) = busy(Bounds::default());
+    cluster.stall_disk(leader, 1_500);
+    longest_gap_ms(&mut cluster, 1_400);
+    cluster.stall_disk(leader, FOR_EVER_MS);
+    longest_gap_ms(&mut cluster, 150);
+    assert_eq!(cluster.leader(), Some(leader));
+    let clerk = cluster.clerk();
+    let began_ms = cluster.now_ms();
+    for _ in 0..30 {
+        cluster.done(clerk, Op::put(b"k", &vec![1; 100_000]).into());
+    }
+    let took_ms = cluster.now_ms() - began_ms;
+    assert!(took_ms < 1_000, "{took_ms} ms");
 }
 
 #[test]
