@@ -20,6 +20,8 @@ use crate::requests::request_id::ClientId;
 pub enum StopStatus {
     /// The node rewrites damaged files from memory, which may hold the only good copy.
     Repairing,
+    /// Like `Repairing`, but the disk does not answer or lacks space, so it may never end.
+    RepairStalled,
     /// The node waits until another voter leads.
     HandingOver,
     /// The node waits for the outcome of writes, or for its clients.
@@ -79,7 +81,10 @@ impl Node {
         let mut stop = self.stop.take().unwrap_or(Stop::new(self.replica.clock.now_us));
         let status = self.stop_status(&mut stop, awaits_clients);
         stop.status = status;
-        let drains = !matches!(status, StopStatus::Repairing | StopStatus::HandingOver);
+        let drains = !matches!(
+            status,
+            StopStatus::Repairing | StopStatus::RepairStalled | StopStatus::HandingOver
+        );
         if drains || stop.served.is_some() {
             stop.served = Some(served);
             self.requests.end_waits();
@@ -107,9 +112,10 @@ impl Node {
     /// Returns what this node's pongs say about its stop, or `None` if none has begun.
     pub(crate) fn stop_report(&self) -> Option<StopReport> {
         self.stop.as_ref().map(|stop| match stop.status {
-            StopStatus::Repairing | StopStatus::HandingOver | StopStatus::Draining => {
-                StopReport::Busy
-            }
+            StopStatus::Repairing
+            | StopStatus::RepairStalled
+            | StopStatus::HandingOver
+            | StopStatus::Draining => StopReport::Busy,
             StopStatus::AwaitingPeers | StopStatus::Drained | StopStatus::TimedOut => {
                 StopReport::Done
             }
@@ -135,7 +141,9 @@ impl Node {
         let is_handing_over = self.hand_over(stop, limit_us / 2);
         if self.must_finish_repair(stop) {
             stop.since_us = now_us;
-            StopStatus::Repairing
+            let is_stalled =
+                self.replica.stalled_us().is_some() || self.replica.store.waits_for_space();
+            if is_stalled { StopStatus::RepairStalled } else { StopStatus::Repairing }
         } else if stop.since_us + limit_us <= now_us {
             StopStatus::TimedOut
         } else if is_handing_over {

@@ -20,8 +20,8 @@ use super::{CLIENT_LISTENER, HTTP_LISTENER, Halt, Server};
 type Dismissed = BTreeMap<ConnectionKey, Instant>;
 
 impl Server {
-    /// Stops the node: answers the requests that it has received, marks the log as completely
-    /// synced for the next start, and closes the connections.
+    /// Stops the node: answers the requests that it has received, closes the connections, and marks
+    /// the log as completely synced for the next start.
     pub(super) fn stop(mut self, events: &mut Events) -> Result<(), Halt> {
         notify::stopping();
         self.drain(events)?;
@@ -34,11 +34,13 @@ impl Server {
         self.node.requests.audit.skip_to(raft::Index(u64::MAX));
         self.finish_work()?;
         self.close_clients(events)?;
-        self.node.seal()?;
-        if let Some(audit) = self.network.audit.take() {
+        let audit = self.network.audit.take();
+        // The rest waits for disks. If they stall, peers must not take this node for a silent one.
+        drop((self.listeners, self.network));
+        if let Some(audit) = audit {
             audit.finish();
         }
-        Ok(())
+        Ok(self.node.seal()?)
     }
 
     /// Runs turns until the node, its clients and its stopping peers have nothing left to wait for,
@@ -47,7 +49,7 @@ impl Server {
         let mut extension = StopExtension::default();
         let mut dismissed = Dismissed::new();
         loop {
-            // Only a poll shows what has arrived while the last turn waited for the disk.
+            // Only a poll shows what has arrived during the last turn.
             self.take_events(events, Duration::ZERO)?;
             let now = Instant::now();
             if self.is_draining {
@@ -57,7 +59,8 @@ impl Server {
             let awaits_clients = !self.is_draining || self.awaits_clients(now);
             match self.node.advance_stop(self.served_clients(&dismissed), awaits_clients) {
                 StopStatus::Repairing => extension.renew(now),
-                StopStatus::HandingOver => {}
+                // The service manager ends a stalled repair once the last extension has run out.
+                StopStatus::RepairStalled | StopStatus::HandingOver => {}
                 _ if !self.is_draining => {
                     self.is_draining = true;
                     continue;

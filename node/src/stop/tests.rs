@@ -296,6 +296,17 @@ fn a_stop_waits_for_the_snapshot_that_repairs_damage_however_long_it_takes() {
 }
 
 #[test]
+fn a_stop_tells_a_repair_on_a_stalled_disk_from_one_that_advances() {
+    let mut leader = stopping_with_snapshot();
+    lose_snapshot(&mut leader);
+    leader.disk.hold_requests(true);
+    assert_eq!(advance(&mut leader), StopStatus::Repairing);
+    leader.drive();
+    pass(&mut leader, STOP_US_MAX);
+    assert_eq!(advance(&mut leader), StopStatus::RepairStalled);
+}
+
+#[test]
 fn a_stop_gives_up_on_a_disk_that_damages_every_snapshot() {
     let mut leader = stopping_with_snapshot();
     for _ in 0..STOP_REPAIR_SNAPSHOTS_MAX {

@@ -238,6 +238,7 @@ pub(crate) fn stop(world: &mut World, node: usize, incarnation: u64, down_us: u6
     let is_over = !is_paused
         && match running.advance_stop(BTreeSet::new(), false) {
             StopStatus::Repairing
+            | StopStatus::RepairStalled
             | StopStatus::HandingOver
             | StopStatus::Draining
             | StopStatus::AwaitingPeers => false,
