@@ -15,7 +15,7 @@ use super::SnapshotHandler;
 use super::take::exceeds_history;
 use crate::limits::{
     CHUNK_QUEUED_US_MAX, SNAPSHOT_PACE, SNAPSHOT_TRUSTED_US, SNAPSHOT_WINDOW_BYTES_MAX,
-    SNAPSHOT_WINDOW_CHUNKS_MAX,
+    SNAPSHOT_WINDOW_CHUNKS_MAX, TRANSFER_FRAME_US_MAX,
 };
 use crate::outbox::Outbox;
 use crate::state::State;
@@ -53,6 +53,8 @@ struct Transfer {
     loaded: Option<Loaded>,
     /// The time at which the last chunk was sent.
     sent_us: u64,
+    /// The time of the peer's last request.
+    requested_us: u64,
 }
 
 impl Transfer {
@@ -145,9 +147,16 @@ impl SnapshotHandler<'_> {
             .unwrap_or_default();
         window.chunk_bytes = self.config.bounds.chunk_bytes_max as u64;
         window.confirm(offset, now_us);
-        let fetched_offset = offset;
-        let transfer =
-            Transfer { last, fetched_offset, next_offset, is_at_end, window, loaded, sent_us };
+        let transfer = Transfer {
+            last,
+            fetched_offset: offset,
+            next_offset,
+            is_at_end,
+            window,
+            loaded,
+            sent_us,
+            requested_us: now_us,
+        };
         sender.transfers.insert(peer, transfer);
         if damaged && sender.trusted_until_us <= now_us {
             sender.suspect = Some(last);
@@ -166,6 +175,9 @@ impl SnapshotHandler<'_> {
     pub(crate) fn send_snapshots(&mut self, outbox: &mut impl Outbox) {
         self.update_catch_ups();
         let sender = &mut self.snapshots.sender;
+        // A receiver that is gone must not hold memory. If it comes back, it asks again.
+        let now_us = self.clock.now_us;
+        sender.transfers.retain(|_, one| now_us < one.requested_us + TRANSFER_FRAME_US_MAX);
         let Some(peer) = sender.next_receiver() else { return };
         let transfer = sender.transfers.get_mut(&peer).expect("it was just chosen");
         let (file_len, unsent) = transfer.unsent().expect("it was chosen for them");
@@ -356,6 +368,18 @@ mod tests {
             }
         }
         sent
+    }
+
+    #[test]
+    fn a_transfer_whose_receiver_is_gone_gives_its_memory_back() {
+        let (mut leader, last) = with_snapshot();
+        leader.node.replica.snapshot_handler().chunk_requested(NodeId(2), last, 0, false);
+        leader.drive();
+        assert!(leader.node.replica.snapshots.sender.transfers[&NodeId(2)].loaded.is_some());
+        leader.now_us += TRANSFER_FRAME_US_MAX;
+        leader.tick(0);
+        leader.drive();
+        assert!(leader.node.replica.snapshots.sender.transfers.is_empty());
     }
 
     #[test]
