@@ -85,6 +85,8 @@ struct State {
     syncs: u64,
     fail_sync: Option<u64>,
     space: Option<u64>,
+    /// Whether `space` is a quota, which does not show in the free space.
+    is_quota: bool,
     sync_us: u64,
     holds_requests: bool,
     /// The number of times that a caller has waited for a held request.
@@ -231,7 +233,16 @@ impl FakeDisk {
 
     /// Sets the capacity of the disk. `None`: unlimited.
     pub fn set_space(&self, bytes: Option<u64>) {
-        self.state().space = bytes;
+        let mut state = self.state();
+        state.space = bytes;
+        state.is_quota = false;
+    }
+
+    /// Limits the total length of all files, while the disk reports no lack of space.
+    pub fn set_quota(&self, bytes: u64) {
+        let mut state = self.state();
+        state.space = Some(bytes);
+        state.is_quota = true;
     }
 
     /// The total length of all files.
@@ -772,7 +783,7 @@ impl Disk for FakeDisk {
 
     fn free_bytes(&self) -> Option<u64> {
         let state = self.state();
-        state.space.map(|space| space.saturating_sub(state.used()))
+        state.space.filter(|_| !state.is_quota).map(|space| space.saturating_sub(state.used()))
     }
 }
 

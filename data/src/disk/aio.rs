@@ -256,3 +256,30 @@ fn completion(result: io::Result<Vec<u8>>, since: Instant) -> Completion {
 fn within_block(offset: u64) -> usize {
     usize::try_from(offset % BLOCK_LEN as u64).expect("less than a block")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns what becomes of a synced write to `file` for which the kernel reports one block of
+    /// two.
+    fn conclude_short_write(file: &OpenFile) -> io::Result<Vec<u8>> {
+        let mut requests = Requests::default();
+        requests.buffer.fill(&[&[7; 2 * BLOCK_LEN]]).unwrap();
+        let write = Operation::Write { offset: 0, is_synced: true };
+        match requests.conclude(file, write, BLOCK_LEN.try_into().unwrap(), Instant::now()) {
+            Started::Done(completion) => completion.result,
+            Started::InFlight { .. } => panic!("it has no kernel"),
+        }
+    }
+
+    #[test]
+    fn a_short_write_is_finished_or_fails() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        conclude_short_write(&OpenFile::new(file.reopen().unwrap(), true)).unwrap();
+        assert_eq!(fs::read(file.path()).unwrap(), [7; 2 * BLOCK_LEN]);
+
+        let read_only = OpenFile::new(fs::File::open(file.path()).unwrap(), false);
+        conclude_short_write(&read_only).unwrap_err();
+    }
+}

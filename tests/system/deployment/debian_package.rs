@@ -36,7 +36,7 @@ fn systemd_restarts_killed_and_hung_nodes_and_reloads_them_without_client_errors
     wait_for_journal(&machine, "KVRAFT_ROLE=leader", "elected");
     let warnings =
         machine.run("journalctl --quiet --output=cat --priority=warning --unit=kvnode@n1");
-    assert!(!warnings.contains("clients at"), "{warnings}");
+    assert!(!warnings.contains("clients at") && !warnings.contains("Linux AIO"), "{warnings}");
 
     start_gateway(&machine);
     wait_until_the_gateway_serves_turin(&machine);

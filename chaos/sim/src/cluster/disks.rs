@@ -24,6 +24,12 @@ impl Cluster {
         self.world.hosts[node].disk.set_space(Some(bytes));
     }
 
+    /// Lets a node's files grow by only `bytes` more, although its disk has free space.
+    pub fn limit_by_quota(&mut self, node: usize, bytes: u64) {
+        let disk = &self.world.hosts[node].disk;
+        disk.set_quota(disk.used() + bytes);
+    }
+
     /// Sets the sizes of a machine's memory and disk, as its node sees them from its next start on.
     pub fn set_machine(&mut self, node: usize, memory_bytes: u64, disk_bytes: u64) {
         self.world.plan.memory_bytes[node] = Some(memory_bytes);

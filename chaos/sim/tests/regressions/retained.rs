@@ -105,3 +105,14 @@ fn the_retained_log_takes_only_a_part_of_the_free_space() {
         "space is not short, so the tail stays"
     );
 }
+
+#[test]
+fn the_retained_log_goes_when_a_quota_stops_a_write() {
+    let mut outage = Outage::new(5);
+    outage.write(100);
+    let follower = (outage.leader + 2) % 5;
+    assert!(outage.is_retained_at(follower));
+    outage.cluster.limit_by_quota(follower, 0);
+    outage.write(60);
+    assert!(!outage.is_retained_at(follower) && outage.is_retained_at(outage.leader));
+}
