@@ -447,8 +447,7 @@ impl Core {
     fn enter(&mut self, pending: PendingRequest) -> RequestNumber {
         let number = RequestNumber(self.next_number);
         self.next_number += 1;
-        // An archiver never stops reading. If a follower asked for its read indexes, the leader
-        // would take them for those of active clients, and always spare its disk and links.
+        // An archiver never stops reading, and a follower would ask the leader each time.
         let reads_log = matches!(pending.request.query(), Some(wire::Query::Log { .. }));
         self.refresh.needs_leader |= pending.request.is_write() || reads_log;
         self.requests.insert(number, pending);

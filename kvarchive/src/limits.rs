@@ -30,8 +30,8 @@ pub(crate) fn queue_bytes(memory_bytes: u64) -> u64 {
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The pause before the next request for the log, if the archiver is behind but a node has replied
-/// without entries in order to limit the load on its disk.
-pub(crate) const SPARED_DISK_PAUSE: Duration = Duration::from_millis(5);
+/// without entries, because it must first read them from its disk.
+pub(crate) const DISK_READ_PAUSE: Duration = Duration::from_millis(5);
 
 /// Returns the time between two empty log objects while the cluster is idle, given `--interval`.
 /// These objects show that the archiver is still alive. The archiver checks at the same interval

@@ -75,7 +75,7 @@ pub enum Event {
     /// The election timeout has doubled or halved.
     Timeout {
         timeout_us: u64,
-        /// The duration of one of this node's slowest recent syncs, in microseconds.
+        /// The expected duration of this node's next sync, in microseconds.
         sync_us: u64,
     },
     /// This leader hands over: a commit takes `own_us` here, and would take `their_us` there.

@@ -135,7 +135,7 @@ impl Core {
     fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
         self.greeting_count += 1;
         self.measure_connection(id);
-        // A node may greet at once, between two slow syncs.
+        // A node greets at once, however slow its syncs are.
         for latency in [&mut self.latency, &mut self.servers.get_mut(id).latency] {
             latency.record(self.now_us, welcome.extra_timeout_us / TIMEOUT_FACTOR);
         }

@@ -10,7 +10,7 @@ use crate::reason::Reason;
 /// The interval at which each connected node is asked for the members.
 const REFRESH_US: u64 = 2_000_000;
 /// The latency above which a read counts as slow. The client then connects to the leader, because
-/// its follower may have a slow disk.
+/// its follower may be far away or behind.
 pub(super) const SLOW_READ_US: u64 = 20_000;
 /// The id on the wire of every request for the member list. Other ids count from 1.
 pub(super) const MEMBERS_REQUEST: AttemptId = AttemptId(u64::MAX);

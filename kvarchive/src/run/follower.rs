@@ -13,7 +13,7 @@ use super::steady_clock::SteadyClock;
 use super::trouble::Trouble;
 use super::{Archiver, fail_if_refused, must_stop, pause, rolled_back};
 use crate::failure::{Exit, Failure};
-use crate::limits::{LAG_WARNING_AFTER, POLL_INTERVAL, SPARED_DISK_PAUSE, idle_interval};
+use crate::limits::{DISK_READ_PAUSE, LAG_WARNING_AFTER, POLL_INTERVAL, idle_interval};
 use crate::name::{LogName, Name};
 use crate::object::{self, Sealed};
 use crate::{log, time};
@@ -157,7 +157,7 @@ impl<'a> Follower<'a> {
         Ok(if self.collector.wanted_after() == page.position {
             POLL_INTERVAL
         } else if page.entries.is_empty() {
-            SPARED_DISK_PAUSE
+            DISK_READ_PAUSE
         } else {
             Duration::ZERO
         })

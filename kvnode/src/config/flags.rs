@@ -332,7 +332,7 @@ pub(crate) struct Tuning {
     )]
     pub(crate) heartbeat_ticks: u32,
     /// The shortest election timeout: a follower that hears no leader for this long, or up to
-    /// twice as long, starts an election. Nodes raise it by themselves on slow disks and links
+    /// twice as long, starts an election. Nodes raise it by themselves on slow links
     #[arg(
         long,
         value_name = "N",

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use wire::limits::{READ_BUFFER_LEN, VALUE_LEN_MAX};
 
-/// The limit of request bytes read in one event-loop turn. They become one batch and one sync, and
-/// all clients wait for it. With 4 MiB, three nodes on one busy disk can sync for longer than an
-/// election timeout.
+/// The limit of request bytes read in one event-loop turn. Peers and other clients wait while they
+/// are copied and checksummed.
 pub(crate) const TURN_REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// The request bytes per event-loop turn after which not even small requests are read. Between
@@ -27,7 +26,7 @@ pub(crate) const POLL_AGAIN_AFTER: Duration = Duration::from_micros(30);
 /// others.
 pub(crate) const TURN_CONNECTION_BYTES_MAX: usize = 1 << 20;
 
-/// The limit of passes over the peers' connections after a stall, such as a slow sync, before the
+/// The limit of passes over the peers' connections after a stall, such as a pause, before the
 /// missed ticks are counted. Enough to read everything that the kernel buffers for a connection, so
 /// that an unread heartbeat causes no election.
 pub(crate) const GAP_PASSES_MAX: u32 = 32;
