@@ -476,7 +476,7 @@ pub(crate) const LOG_READER_ACTIVE_US: u64 = 1_000_000;
 
 /// The cap on the duration of a job's step, when the pause after it is computed. Otherwise one
 /// stall of the disk would stop the job for minutes.
-pub(crate) const PACED_STEP_US_MAX: u64 = 2_000_000;
+pub const PACED_STEP_US_MAX: u64 = 2_000_000;
 
 /// The time without a save after which the log counts as idle, and the node records on disk how far
 /// it is synced.

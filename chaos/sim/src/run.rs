@@ -2,7 +2,7 @@
 //! its state, or stop.
 
 use crate::checks::end;
-use crate::faults::damage::cut_wait_us;
+use crate::faults::damage::{cut_wait_us, scrub_wait_us};
 use crate::faults::recovery;
 use crate::faults::recovery::bound_us;
 use crate::machine::view::NodeView;
@@ -224,9 +224,8 @@ impl Run {
                 {
                     self.world.report.core_us = self.world.now_us - self.world.plan.faulty_us;
                     recovery::calm_all(&mut self.world);
-                    self.phase = Phase::Recovery {
-                        deadline_us: self.world.now_us + bound_us(&self.world.plan.ticks),
-                    };
+                    let allowed_us = bound_us(&self.world.plan.ticks) + scrub_wait_us(&self.world);
+                    self.phase = Phase::Recovery { deadline_us: self.world.now_us + allowed_us };
                 } else if self.world.now_us == deadline_us {
                     failure::fail_run(
                         FailureKind::Liveness,

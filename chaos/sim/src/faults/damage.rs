@@ -12,6 +12,7 @@ use data::fake::Rot;
 use data::limits::BLOCK_LEN;
 use data::{FakeDisk, Notice, Options, Promised, Record, Store};
 use fastrand::Rng;
+use node::limits::PACED_STEP_US_MAX;
 use wire::limits::CUT_WAIT_US;
 
 use crate::faults::effects::Effect;
@@ -116,6 +117,14 @@ pub(crate) fn cut_wait_us(world: &World) -> u64 {
     };
     // It may wait twice, and its clock may run slow.
     if world.core.iter().any(may_wait) { 3 * CUT_WAIT_US } else { 0 }
+}
+
+/// Returns the extra time that the scrub may rightly need to find damage. A stall of the disk makes
+/// it wait ten times as long, and the pause before its next pass grows with that.
+pub(crate) fn scrub_wait_us(world: &World) -> u64 {
+    let passes = 1 + world.plan.workload.bounds.scrub_pause_factor;
+    let is_damaged = world.hosts.iter().any(|host| host.damage.is_some());
+    if is_damaged { passes * 10 * PACED_STEP_US_MAX } else { 0 }
 }
 
 /// Returns whether a power cut garbles a sector that this node is writing.
