@@ -1,7 +1,7 @@
 //! Tests of recycled segment files: their old bytes are ignored, no crash looks like damage, and
 //! damage is still found.
 
-use data::fake::FakeDisk;
+use data::fake::{FakeDisk, Rot};
 use data::{Disk, Identity, OpenError, Record, Store, StoreError};
 use fastrand::Rng;
 use raft::{DiskId, HardState};
@@ -153,14 +153,14 @@ fn random_failures_of_a_recycled_log_lose_nothing_and_invent_nothing() {
 fn recovery_rewrites_the_end_of_log_marker_that_a_torn_write_has_lost() {
     let (disk, mut known) = recycled_log();
     let mut node = open(&disk, &mut known);
-    append(&mut node, &[3000, 3000]).unwrap();
-    disk.stop_after(1);
-    node.append(104).expect_err("it is written, and not synced");
+    append(&mut node, &[3000, 104]).unwrap();
     disk.kill();
-    disk.crash_tearing_at(batches(&disk).pop().unwrap().len);
-    // Before the last segment, a missing mark would be damage.
-    append(&mut open(&disk, &mut known), &[3000]).unwrap();
+    let BatchSpan { path, offset, len } = batches(&disk).pop().unwrap();
+    disk.rot(&path, (offset + len).try_into().unwrap(), Rot::GarbledBlock, 0);
+    let has_mark = || data::written_len(&disk.content(&path).unwrap()) as u64 == offset + len;
+    assert!(!has_mark());
     open(&disk, &mut known);
+    assert!(has_mark());
 }
 
 #[test]
