@@ -277,6 +277,12 @@ impl Setup {
             scenario.workload.name(),
             artifacts.dir().display()
         )?;
+        if self.disk_backend == DiskBackend::Calls {
+            writeln!(
+                out,
+                "without block devices, system calls are delayed and Linux AIO is refused"
+            )?;
+        }
         let mut title = vec![system.map_or("kvraft", |system| &system.name)];
         title.extend(scenario.scope.is_deployed.then_some("deployed"));
         title.extend(match self.disk_backend {

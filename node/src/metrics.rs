@@ -262,6 +262,11 @@ impl Node {
         );
         metrics.gauge("log_bytes", "The log above the snapshot", store.log_bytes());
         metrics.gauge(
+            "retained_log_bytes",
+            "The disk space of older log that is kept for members that are behind",
+            store.retained_bytes(),
+        );
+        metrics.gauge(
             "snapshot_bytes",
             "The newest snapshot",
             store.snapshot().map_or(0, |snapshot| snapshot.len),

@@ -11,7 +11,12 @@ use crate::server::limits::{HTTP_1_0_LIST_LEN_MAX, HTTP_BODY_LEN_MAX};
 pub(crate) fn refusal(reply: &Reply) -> Response<'static> {
     match reply {
         Reply::LeadershipLost => unknown(),
-        Reply::NotLeader { .. } => unavailable("there is no leader that this node can reach"),
+        Reply::NotLeader { leader: None, .. } => {
+            unavailable("there is no leader that this node can reach")
+        }
+        Reply::NotLeader { .. } => {
+            unavailable("this node cannot reach its leader, is stopping, or has a stalled disk")
+        }
         Reply::Forming { missing } => unavailable(&format!(
             "the cluster is still forming, never heard of: {}",
             missing.join(", ")
