@@ -225,16 +225,21 @@ impl Raft {
     pub(crate) fn tick_leader(&mut self, ticks: u32) {
         let listened_ticks =
             ticks.min(self.timeouts.of_majority().silence_ticks.div_ceil(GAPS_PER_TIMEOUT));
+        let sendable = self.sendable_index();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.now += u64::from(ticks);
         leader.reads.quickest.clear();
         let last = self.log.last_index();
         for (id, peer) in &mut leader.progress {
             peer.silent_ticks = peer.silent_ticks.saturating_add(listened_ticks);
-            if peer.match_index() == last {
+            let timeout = self.timeouts.of_peer(*id);
+            // With a stalled disk this leader needs more followers, and holds entries back. One
+            // that has all the rest, or has only just returned, is no reason to step down.
+            let is_excused = sendable <= peer.match_index() || !peer.is_heard(timeout);
+            if peer.match_index() == last || self.disk_stalled && is_excused {
                 peer.last_progress = leader.now;
             }
-            peer.check_catch_up(last, leader.now, self.timeouts.of_peer(*id).save_ticks.into());
+            peer.check_catch_up(last, leader.now, timeout.save_ticks.into());
         }
         if !self.is_majority(Voters::All, Progress::is_heard) {
             self.coverage.mark("a leader that no majority answers steps down");

@@ -115,6 +115,43 @@ fn if_all_disks_stall_reads_go_on_and_nobody_hands_over() {
     assert_eq!([0, 1, 2].map(|node| cluster.term(node)), [term; 3]);
 }
 
+/// Asserts that `leader` stays, and answers reads for some `seconds` while writes arrive.
+fn assert_reads_go_on(cluster: &mut Cluster, leader: usize, seconds: u64) {
+    let term = cluster.term(leader);
+    for _ in 0..2 * seconds {
+        longest_gap_ms(cluster, 20);
+        cluster.run_for_ms(480);
+        assert!(reads_at_once(cluster, leader), "{}", cluster.describe());
+    }
+    assert_eq!(cluster.term(leader), term);
+}
+
+#[test]
+fn reads_go_on_while_the_disks_of_the_leader_and_of_one_follower_stall() {
+    let (mut cluster, leader) = busy(Bounds::default());
+    cluster.stall_disk(leader, FOR_EVER_MS);
+    cluster.stall_disk((leader + 1) % 3, FOR_EVER_MS);
+    assert_reads_go_on(&mut cluster, leader, 8);
+}
+
+/// The follower needs entries from the stalled disk, so in the end only another leader can commit.
+#[test]
+fn a_stalled_leader_serves_reads_for_a_while_before_it_leaves_a_catch_up_to_another() {
+    let (mut cluster, leader) = busy(Bounds::default());
+    let behind = (leader + 1) % 3;
+    cluster.kill(behind);
+    for _ in 0..30 {
+        cluster.write(leader, &Op::put(b"large", &vec![1; 100_000]));
+        cluster.run_for_ms(150);
+    }
+    cluster.stall_disk(leader, FOR_EVER_MS);
+    longest_gap_ms(&mut cluster, 500);
+    cluster.start(behind);
+    assert_reads_go_on(&mut cluster, leader, 2);
+    cluster.run_for_ms(2_500);
+    assert!(longest_gap_ms(&mut cluster, 200) <= 20, "{}", cluster.describe());
+}
+
 #[test]
 fn a_stalled_node_keeps_few_unsaved_entries_and_then_sends_its_readers_elsewhere() {
     for step in 0..2 {
