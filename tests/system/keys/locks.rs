@@ -7,7 +7,7 @@ use std::time::Duration;
 use clerk::{Clerk, ClerkError, LeaseId};
 use nix::sys::signal::Signal;
 use tests::wait::WAIT_MAX;
-use tests::{Cluster, process, wait_until};
+use tests::{Cluster, CommandOutput, host, process, programs, wait_until};
 
 /// Starts `kvcli lock`. Its first line of output comes when it has the lock.
 fn start(cluster: &Cluster, args: &[&str]) -> (Child, String) {
@@ -135,6 +135,23 @@ fn a_command_gets_sigterm_when_its_lock_cannot_be_renewed() {
     cluster.pause(0);
     assert_eq!(code(holder), Some(7), "it has got SIGTERM");
     cluster.resume(0);
+}
+
+#[test]
+fn a_command_is_stopped_also_where_proc_belongs_to_an_outer_pid_namespace() {
+    if host::lacks(
+        "netns",
+        "a_command_is_stopped_also_where_proc_belongs_to_an_outer_pid_namespace",
+    ) {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let script = "trap 'exit 7' TERM; kill $PPID; for _ in $(seq 400); do sleep 0.05; done";
+    let mut unshare = programs::command("unshare");
+    unshare.args(["--pid", "--fork", "sh", "-c", r#""$@"; echo "code $?""#, "sh"]);
+    unshare.arg(programs::kvcli()).args(["--endpoints", &cluster.endpoints(), "--timeout=1m"]);
+    unshare.args(["lock", "l", "--", "sh", "-c", script]);
+    CommandOutput::run(unshare, b"").expect_code(0).expect_output(&["code 7"]);
 }
 
 #[test]
