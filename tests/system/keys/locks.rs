@@ -148,7 +148,7 @@ fn a_command_is_stopped_also_where_proc_belongs_to_an_outer_pid_namespace() {
     let cluster = Cluster::start(1);
     let script = "trap 'exit 7' TERM; kill $PPID; for _ in $(seq 400); do sleep 0.05; done";
     let mut unshare = programs::command("unshare");
-    unshare.args(["--pid", "--fork", "sh", "-c", r#""$@"; echo "code $?""#, "sh"]);
+    unshare.args(["--pid", "--fork", "sh", "-c", r#""$@"; echo "code $?" >&2"#, "sh"]);
     unshare.arg(programs::kvcli()).args(["--endpoints", &cluster.endpoints(), "--timeout=1m"]);
     unshare.args(["lock", "l", "--", "sh", "-c", script]);
     CommandOutput::run(unshare, b"").expect_code(0).expect_output(&["code 7"]);
