@@ -12,14 +12,17 @@ use procfs::process::{Process, Stat};
 /// Signals all descendants outside the group `except`, parents first. Returns whether a living one
 /// got the signal.
 pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
-    let Ok(own) = Process::myself().and_then(|process| process.status()) else { return false };
-    let depth = own.nspid.map_or(0, |ids| ids.len().saturating_sub(1));
+    // The ids of this process, from the namespace of `/proc` down to its own.
+    let own_ids = Process::myself().and_then(|process| process.status()).ok();
+    let own_ids = own_ids.and_then(|status| status.nspid).unwrap_or_default();
+    let own_id = own_ids.first().copied().unwrap_or(Pid::this().as_raw());
+    let depth = own_ids.len().saturating_sub(1);
     let mut children: BTreeMap<i32, Vec<Stat>> = BTreeMap::new();
     let processes = procfs::process::all_processes().into_iter().flatten().flatten();
     for process in processes.filter_map(|process| process.stat().ok()) {
         children.entry(process.ppid).or_default().push(process);
     }
-    let mut parents = vec![own.pid];
+    let mut parents = vec![own_id];
     let mut is_any_alive = false;
     while let Some(parent) = parents.pop() {
         for process in children.remove(&parent).unwrap_or_default() {
@@ -29,7 +32,7 @@ pub(super) fn signal(signal: Signal, except: Option<Pid>) -> bool {
                 let is_signalled = kill(id, signal).is_ok();
                 // A zombie child is about to be reaped, and may have left a child that this scan
                 // has missed.
-                let is_dead = process.state == 'Z' && parent != own.pid;
+                let is_dead = process.state == 'Z' && parent != own_id;
                 is_any_alive |= is_signalled && !is_dead;
             }
             parents.push(process.pid);
