@@ -8,11 +8,13 @@
 //! For a bounded time it needs the reports of all voters, and honours each of them. For as long
 //! again it honours those of the peers that it still hears and that could lead. A peer that is not
 //! elected by then cannot be, for example because it keeps crashing. Time passes only while a
-//! majority is up, because nothing is gained by giving up earlier.
+//! majority is up, because nothing is gained by giving up earlier. A peer with a longer log may
+//! know other voters, so the majority may also be one of those.
 
 use alloc::collections::BTreeMap;
 
 use crate::raft::Raft;
+use crate::role::Role;
 use crate::types::{EntryId, NodeId, Term};
 
 /// The part of the whole wait for which a peer may be silent, and still count as heard.
@@ -29,6 +31,8 @@ pub struct LogReport {
     pub may_lead: bool,
     /// Whether the node's disk is stalled.
     pub disk_stalled: bool,
+    /// Whether the node waits for an election, and hears a majority of the voters that it knows.
+    pub hears_majority: bool,
 }
 
 #[derive(Clone, Hash, Debug)]
@@ -50,6 +54,11 @@ struct Peer {
 impl Cut {
     fn hears(&self, peer: &Peer) -> bool {
         peer.silent_ticks <= self.wait_ticks / SILENCE_PARTS
+    }
+
+    /// Returns the reports of the peers that are still heard.
+    fn heard_reports(&self) -> impl Iterator<Item = LogReport> {
+        self.peers.values().filter(|peer| self.hears(peer)).flat_map(|peer| peer.report)
     }
 
     fn report_of(&self, node: NodeId) -> Option<LogReport> {
@@ -97,6 +106,7 @@ impl Raft {
             is_complete: self.floor.is_none() && self.cut.is_none(),
             may_lead: self.is_eligible() && !self.disk_full,
             disk_stalled: self.disk_stalled,
+            hears_majority: self.hears_majority(),
         }
     }
 
@@ -123,12 +133,26 @@ impl Raft {
         for peer in cut.peers.values_mut() {
             peer.silent_ticks = peer.silent_ticks.saturating_add(ticks);
         }
-        let is_up = |voter| {
-            voter == self.config.id || cut.peers.get(&voter).is_some_and(|peer| cut.hears(peer))
-        };
-        if self.membership.is_quorum(is_up) {
+        let own = self.log.last().rank();
+        let is_up = cut.heard_reports().any(|it| it.hears_majority && own < it.last.rank());
+        if (is_up || self.hears_majority())
+            && let Some(cut) = &mut self.cut
+        {
             cut.waited_ticks = cut.waited_ticks.saturating_add(ticks);
         }
+    }
+
+    /// Whether a majority has answered this node's pre-vote, or is heard while it has a cut.
+    fn hears_majority(&self) -> bool {
+        let has_answered = |voter| match &self.role {
+            Role::PreCandidate(tally) => tally.answers.contains_key(&voter),
+            _ => false,
+        };
+        let is_heard = |voter| {
+            let Some(cut) = &self.cut else { return false };
+            voter == self.config.id || cut.peers.get(&voter).is_some_and(|peer| cut.hears(peer))
+        };
+        self.membership.is_quorum(|voter| has_answered(voter) || is_heard(voter))
     }
 
     /// Whether the cut lets this node vote or stand for a log that ends with `last`.
@@ -142,8 +166,7 @@ impl Raft {
         if cut.wait_ticks <= cut.waited_ticks / 2 {
             return true;
         }
-        let reports =
-            cut.peers.values().filter(|peer| cut.hears(peer)).flat_map(|peer| peer.report);
+        let reports = cut.heard_reports();
         reports.filter(|report| report.may_lead).all(|report| report.last.rank() <= last.rank())
     }
 

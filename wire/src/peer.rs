@@ -145,6 +145,7 @@ encoded! {
         is_complete: bool,
         may_lead: bool,
         disk_stalled: bool,
+        hears_majority: bool,
     }
 
     extern enum Message {

@@ -21,6 +21,7 @@ fn intact(last_index: u64) -> LogReport {
         is_complete: true,
         may_lead: true,
         disk_stalled: false,
+        hears_majority: false,
     }
 }
 
@@ -110,6 +111,27 @@ fn the_wait_of_a_node_with_a_cut_begins_only_when_a_majority_is_up() {
     wait(&mut cluster, 2 * WAIT_TICKS, &[]);
     wait(&mut cluster, 1, &[(2, intact(2))]);
     assert!(!votes_for(&mut cluster, 2));
+}
+
+/// Node 4 was made a voter by an entry that node 1 lacks.
+#[test]
+fn the_wait_of_a_node_with_a_cut_also_passes_while_a_peer_with_a_longer_log_hears_a_majority() {
+    for (last_index, hears_majority, has_passed) in
+        [(4, true, true), (4, false, false), (2, true, false)]
+    {
+        let mut cluster = cut_node();
+        wait(&mut cluster, WAIT_TICKS, &[(4, LogReport { hears_majority, ..intact(last_index) })]);
+        assert_eq!(votes_for(&mut cluster, 4), has_passed, "{last_index} {hears_majority}");
+    }
+}
+
+#[test]
+fn a_node_reports_that_it_hears_a_majority_even_if_that_refuses_its_pre_vote() {
+    let mut cluster = node_in_role(RoleName::Follower, 3, start(1, &[1, 1], 1));
+    cluster.campaign(1);
+    assert!(!cluster.raft(1).log_report().hears_majority);
+    cluster.step(1, 2, Message::PreVoteReply { term: Term(1), vote_granted: false });
+    assert!(cluster.raft(1).log_report().hears_majority);
 }
 
 #[test]

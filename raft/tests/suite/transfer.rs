@@ -42,7 +42,13 @@ fn leadership_is_transferred_to_the_chosen_voter_at_once() {
 fn nobody_hands_over_to_a_node_whose_disk_is_stalled() {
     let mut cluster = with_leader();
     let last = cluster.raft(2).log().last();
-    let report = LogReport { last, is_complete: true, may_lead: true, disk_stalled: true };
+    let report = LogReport {
+        last,
+        is_complete: true,
+        may_lead: true,
+        disk_stalled: true,
+        hears_majority: false,
+    };
     cluster.input(1, |raft| raft.peer_reported(NodeId(2), Some(report)));
     assert_eq!(transfer(&mut cluster, Some(2)), Err(TransferError::Behind));
     assert_eq!(transfer(&mut cluster, None), Ok(NodeId(3)));
