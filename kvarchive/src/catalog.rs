@@ -4,9 +4,12 @@
 
 mod coverage; // ranges of positions without a hole
 pub(crate) mod prune; // the objects that no kept time needs
+pub(crate) mod succession; // which cluster has replaced which
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod timeline; // from times to positions
+
+use std::collections::BTreeSet;
 
 use coverage::Coverage;
 use itertools::Itertools as _;
@@ -25,6 +28,8 @@ pub(crate) struct Catalog {
     /// The bases that lack parts: they are being written or pruned, were abandoned, or are damaged.
     pub(crate) incomplete: Vec<Base>,
     pub(crate) damaged: Vec<Damaged>,
+    /// The objects that cannot be read now, because they are in an offline storage class.
+    pub(crate) cold: BTreeSet<Object>,
     coverage: Coverage,
 }
 
@@ -97,7 +102,7 @@ impl Catalog {
             .map(|parts| Base { id: parts[0].name.base, parts: parts.to_vec() })
             .partition(Base::is_complete);
         let coverage = Coverage::of(log.iter().map(|object| &object.name));
-        Catalog { cluster, log, bases, incomplete, damaged, coverage }
+        Catalog { cluster, log, bases, incomplete, damaged, cold: BTreeSet::new(), coverage }
     }
 
     /// Returns all parts of bases and all log objects, except those in `damaged`.
@@ -111,6 +116,33 @@ impl Catalog {
     pub(crate) fn of_key(&self, key: KeyTag) -> Catalog {
         let objects = self.objects().filter(|object| object.name.key() == key);
         Catalog::new(self.cluster, objects.map(Listed::Intact))
+    }
+
+    /// Returns this catalog without the objects that are `excluded`.
+    pub(crate) fn without(self, excluded: impl Fn(&Object) -> bool) -> Catalog {
+        let rest = self.objects().filter(|object| !excluded(object));
+        let rest = Catalog::new(self.cluster, rest.map(Listed::Intact));
+        Catalog { damaged: self.damaged, cold: self.cold, ..rest }
+    }
+
+    /// Returns this catalog without its cold objects, and without the bases that have one.
+    pub(crate) fn readable(self) -> Catalog {
+        if self.cold.is_empty() {
+            return self;
+        }
+        let is_cold = |part: &Object<PartName>| self.cold.contains(&Object::from(*part));
+        let bases = self.bases.iter().filter(|base| base.parts.iter().any(is_cold));
+        let mut excluded = self.cold.clone();
+        excluded.extend(bases.flat_map(|base| &base.parts).map(|part| Object::from(*part)));
+        self.without(|object| excluded.contains(object))
+    }
+
+    /// Returns the times at which this archive was written, in the order of the log. If no log
+    /// object has a time, they are those of the bases, which come from the archiver's clock alone.
+    pub(crate) fn saved_times_ms(&self) -> Vec<u64> {
+        let of_log = Vec::from_iter(self.log.iter().filter_map(|object| object.name.time_ms));
+        let of_bases = self.bases.iter().chain(&self.incomplete).map(|base| base.id.begun_ms);
+        if of_log.is_empty() { of_bases.sorted().collect() } else { of_log }
     }
 
     /// Returns the last position that can be restored from `base`: where the archived log after it

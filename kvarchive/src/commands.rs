@@ -1,8 +1,9 @@
-//! The commands that read an archive, and how they choose a cluster.
+//! The commands that need only an archive, and how they choose a cluster.
 
 pub(crate) mod changes; // `kvarchive changes`
 mod clock_jumps; // refuses times from before a jump of all clocks
 pub(crate) mod extract; // `kvarchive extract`
+pub(crate) mod prune; // `kvarchive prune`
 pub(crate) mod status; // `kvarchive status`
 pub(crate) mod verify; // `kvarchive verify`
 
@@ -42,13 +43,9 @@ fn catalogs(target: &Target, source: &Source) -> Result<Vec<Catalog>, Failure> {
     }
 }
 
-/// Returns when a cluster's archive was last written, according to the last log object that has a
-/// time. Without one it uses the time of the newest base, which is less reliable because it comes
-/// from the archiver's clock alone.
+/// Returns when a cluster's archive was last written.
 fn last_saved_ms(catalog: &Catalog) -> Option<u64> {
-    let of_log = catalog.log.iter().rev().find_map(|object| object.name.time_ms);
-    let bases = catalog.bases.iter().chain(&catalog.incomplete);
-    of_log.or(bases.map(|base| base.id.begun_ms).max())
+    catalog.saved_times_ms().pop()
 }
 
 /// Calls `plan` on each cluster's catalog, and returns the one catalog for which it succeeds, with

@@ -8,7 +8,8 @@ pub(crate) enum Exit {
     /// The archive cannot give what was asked for, is too old, or is damaged.
     No = 1,
     Usage = 2,
-    /// The archive's directory or bucket cannot be reached, read or written. A retry may help.
+    /// The archive's directory or bucket cannot be reached, read or written, or `save` cannot reach
+    /// the cluster. A retry may help.
     Target = 3,
     /// The cluster refuses this archiver, or is not the cluster that it has followed so far.
     Refused = 5,

@@ -11,7 +11,7 @@
 //! ```
 
 mod catalog; // what the names of a cluster's objects say
-mod commands; // the commands that read an archive
+mod commands; // the commands that need no cluster
 mod failure; // errors and exit codes
 #[cfg(any(test, fuzzing))]
 pub mod fuzz; // what must hold for any bytes in a target
@@ -21,9 +21,10 @@ mod name; // the names of objects
 mod object; // the content of objects
 mod options; // the command line
 mod replayer; // applies the archived log to a base
-mod run; // `kvarchive run`
+mod run; // `kvarchive run` and `save`
 mod target; // the directory or bucket
 mod time; // wall times
+mod trouble; // logs and counts a lasting failure
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -46,6 +47,8 @@ pub fn main() -> ExitCode {
 fn run_command(command: Command) -> Result<(), Failure> {
     match command {
         Command::Run(args) => run::run(&args),
+        Command::Save(args) => run::save(&args),
+        Command::Prune(args) => commands::prune::run(&args),
         Command::Status(args) => commands::status::run(&args),
         Command::Verify(args) => commands::verify::run(&args),
         Command::Changes(args) => commands::changes::run(&args),

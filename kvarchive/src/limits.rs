@@ -1,5 +1,6 @@
 //! Limits and intervals, with their reasons.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The maximum size of one object (file) of the archive in bytes, both as stored and when
@@ -34,8 +35,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const DISK_READ_PAUSE: Duration = Duration::from_millis(5);
 
 /// Returns the time between two empty log objects while the cluster is idle, given `--interval`.
-/// These objects show that the archiver is still alive. The archiver checks at the same interval
-/// that its newest base still exists.
+/// These objects show that the archiver is still alive. It is also the shortest time between
+/// two checks that the archive leads to the present.
 pub(crate) fn idle_interval(interval: Duration) -> Duration {
     (15 * interval).min(Duration::from_secs(60))
 }
@@ -54,20 +55,42 @@ pub(crate) const BASE_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
 /// open during a slow upload. That usually suffices for eight minutes.
 pub(crate) const BASE_BUFFER_LEN_MAX: usize = 32 << 20;
 
-/// The time after which a request to a bucket is given up if no bytes arrive. It is also the time
-/// that the first attempt at an upload gets.
+/// The time after which a request to a bucket is repeated if no bytes arrive. An upload also gets
+/// the time that its bytes should take.
 pub(crate) const BUCKET_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The longest timeout for one attempt to upload an object. It suffices for any object at 100
-/// kbit/s.
-pub(crate) const UPLOAD_TIMEOUT_MAX: Duration = Duration::from_secs(16 * 60);
+/// The time for which a request to a bucket is repeated. Its signature lasts five minutes at least.
+pub(crate) const BUCKET_RETRY_TIME: Duration = Duration::from_secs(180);
+
+/// The longest pause before a request to a bucket is repeated.
+pub(crate) const BUCKET_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// The bytes per second that are expected of an upload: at first the most, and on a link that turns
+/// out to be slow as little as 100 kbit/s.
+pub(crate) const UPLOAD_RATES: RangeInclusive<u64> = 12_500..=1_000_000;
+
+/// The maximum size of a bucket's response, in bytes. A page of a listing has about 1 MiB at most.
+pub(crate) const RESPONSE_LEN_MAX: u64 = OBJECT_LEN_MAX;
+
+/// The memory that a listed object takes in a catalog and in what is derived from it, in bytes.
+pub(crate) const LISTED_OBJECT_BYTES: u64 = 256;
+
+/// The listings of a process may take its memory divided by this number.
+pub(crate) const LISTING_MEMORY_PARTS: u64 = 2;
 
 /// The time for which an archiver may lag behind the cluster before it logs a warning.
 pub(crate) const LAG_WARNING_AFTER: Duration = Duration::from_secs(30);
 
-/// The longest time between two listings of the archive, by which an archiver finds objects to
-/// prune and notices lost ones. Listing a large bucket takes long and costs money.
-pub(crate) const REVIEW_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// The longest time between two prunings. Each lists the whole archive, which takes long and costs
+/// money.
+pub(crate) const PRUNE_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+
+/// The pause after a check that the archive leads to the present, as a multiple of the time that
+/// its listing has taken.
+pub(crate) const REVIEW_PAUSE_FACTOR: u32 = 100;
+
+/// The longest pause between two such checks.
+pub(crate) const REVIEW_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// The first pause after a failure, before the next attempt.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -75,8 +98,11 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to take a base. Each costs a node much work.
 pub(crate) const BASE_RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// How long a stopping archiver waits for its last uploads.
-pub(crate) const STOP_WAIT: Duration = Duration::from_secs(20);
+/// How long an archiver goes on after SIGTERM or SIGINT, to save the last writes.
+pub(crate) const STOP_WAIT: Duration = Duration::from_secs(5);
+
+/// How much longer it goes on if the cluster is down, so that it may have the only copy of them.
+pub(crate) const LAST_COPY_WAIT: Duration = Duration::from_secs(15);
 
 /// The largest difference between two clocks that the archiver still accepts as agreement. Among
 /// themselves, the nodes tolerate half as much.

@@ -44,6 +44,8 @@ pub(crate) struct Sealed {
 pub(crate) enum Fault {
     #[error("has disappeared")]
     Missing,
+    #[error("is in an offline storage class, such as Glacier: restore it in the bucket first")]
+    Cold,
     #[error("is encrypted: name the file of the private key with --key-file")]
     NoKey,
     #[error("is encrypted for another key than that of --key-file, which you can repeat")]

@@ -11,6 +11,7 @@ use raft::Index;
 use wire::At;
 
 use crate::keys::PublicKey;
+use crate::target::Bucket;
 use crate::time;
 
 const EXAMPLES: &str = "Examples:
@@ -21,12 +22,13 @@ const EXAMPLES: &str = "Examples:
   kvarchive changes s3://bucket/prod --key-file archive.key --prefix app/ --since 14:00
   kvarchive extract s3://bucket/prod --key-file archive.key --at 14:29:59 before.backup
 
-A bucket is reached with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and with
-AWS_ENDPOINT_URL if it is not Amazon's.
+A bucket is reached with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or with
+AWS_PROFILE, and with AWS_ENDPOINT_URL if it is not Amazon's. az://CONTAINER/FOLDER is at Azure,
+and gs://BUCKET/FOLDER at Google.
 
 Exit codes: 0 done, 1 the archive lacks that state, is too old or is damaged, 2 wrong usage,
-3 the target has failed, 5 the cluster refuses, 7 the archive has a gap, 74 local I/O error,
-78 too little memory";
+3 the target or the cluster has failed, 5 the cluster refuses, 7 the archive has a gap, 74 local
+I/O error, 78 too little memory";
 
 /// Saves a kvraft cluster continuously, and gives a backup of any moment
 #[derive(Parser, Debug)]
@@ -34,6 +36,10 @@ Exit codes: 0 done, 1 the archive lacks that state, is too old or is damaged, 2 
 pub(crate) enum Command {
     /// Save a base and then the log of a cluster, until SIGTERM or SIGINT
     Run(Box<RunArgs>),
+    /// Make sure that the archive has all writes up to now, and exit
+    Save(Box<ArchiverArgs>),
+    /// Delete the objects that only old times need. Needs no key
+    Prune(PruneArgs),
     /// Show which times can be restored, and how old the archive is. Needs no key
     Status(StatusArgs),
     /// Replay the whole archive and check it. Needs as much memory as a node
@@ -47,18 +53,9 @@ pub(crate) enum Command {
 }
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("encryption").args(["recipient", "unencrypted"])))]
 pub(crate) struct RunArgs {
-    /// A directory, or s3://BUCKET/FOLDER. Several archivers and clusters may share it
-    #[arg(env = "KVARCHIVE_TARGET", value_parser = target)]
-    pub(crate) target: String,
-    /// Encrypt for this public key from `kvarchive keygen`. Any one of several can decrypt
-    #[arg(long, env = "KVARCHIVE_RECIPIENT", value_name = "KEY,...", value_delimiter = ',')]
-    #[arg(hide_env_values = true)]
-    pub(crate) recipient: Vec<PublicKey>,
-    /// Do not encrypt. Every reader of the target then sees all values, even deleted ones
-    #[arg(long, env = "KVARCHIVE_UNENCRYPTED")]
-    pub(crate) unencrypted: bool,
+    #[command(flatten)]
+    pub(crate) archiver: ArchiverArgs,
     /// Delete what only older times need, such as 7d [default: keep everything]
     #[arg(long, env = "KVARCHIVE_KEEP", value_name = "TIME", value_parser = seconds_or_more)]
     pub(crate) keep: Option<Duration>,
@@ -73,6 +70,22 @@ pub(crate) struct RunArgs {
     /// Serve metrics for Prometheus at this address, such as 127.0.0.1:7417
     #[arg(long, env = "KVARCHIVE_LISTEN_METRICS", value_name = "IP:PORT")]
     pub(crate) listen_metrics: Option<SocketAddr>,
+}
+
+// Which cluster to save, and where. A doc comment would replace the summary in `--help`.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("encryption").args(["recipient", "unencrypted"])))]
+pub(crate) struct ArchiverArgs {
+    /// A directory, or s3://BUCKET/FOLDER. Several archivers and clusters may share it
+    #[arg(env = "KVARCHIVE_TARGET", value_parser = target)]
+    pub(crate) target: String,
+    /// Encrypt for this public key from `kvarchive keygen`. Any one of several can decrypt
+    #[arg(long, env = "KVARCHIVE_RECIPIENT", value_name = "KEY,...", value_delimiter = ',')]
+    #[arg(hide_env_values = true)]
+    pub(crate) recipient: Vec<PublicKey>,
+    /// Do not encrypt. Every reader of the target then sees all values, even deleted ones
+    #[arg(long, env = "KVARCHIVE_UNENCRYPTED")]
+    pub(crate) unencrypted: bool,
 
     /// Some nodes of the cluster
     #[arg(long, env = "KVARCHIVE_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
@@ -135,6 +148,21 @@ pub(crate) struct VerifyArgs {
     pub(crate) status: StatusArgs,
     #[command(flatten)]
     pub(crate) keys: KeyFiles,
+    /// Write the outcome to this file, for the textfile collector of Prometheus's node exporter
+    #[arg(long, value_name = "FILE")]
+    pub(crate) metrics_file: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct PruneArgs {
+    #[command(flatten)]
+    pub(crate) source: Source,
+    /// How much time must remain restorable, such as 7d
+    #[arg(long, env = "KVARCHIVE_KEEP", value_name = "TIME", value_parser = seconds_or_more)]
+    pub(crate) keep: Duration,
+    /// Only say what would be deleted
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Args, Debug)]
@@ -186,14 +214,9 @@ pub(crate) enum Moment {
     WallMs(u64),
 }
 
-/// Parses the argument that names the archive's directory or bucket. Refuses an empty text, and one
-/// that looks like a URL but does not begin with `s3://`.
-fn target(text: &str) -> Result<String, &'static str> {
-    let first_name = text.split('/').next().unwrap_or_default();
-    if text.is_empty() || first_name.contains(':') && !text.starts_with("s3://") {
-        return Err("expected s3://BUCKET/FOLDER, or a directory");
-    }
-    Ok(text.to_owned())
+/// Checks the argument that names the archive's directory or bucket.
+fn target(text: &str) -> Result<String, String> {
+    Bucket::parse(text).map(|_| text.to_owned())
 }
 
 fn moment(text: &str) -> Result<Moment, &'static str> {

@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
         self.progress.show_bytes(transfer.doing, transfer.done_len, Some(transfer.total_len));
         let open =
             |bytes: Vec<u8>| object::open(self.catalog.cluster, object.name, &bytes, self.keys);
-        match bytes.ok_or(Fault::Missing).and_then(open) {
+        match bytes.and_then(open) {
             Ok(content) => Ok(Opened::Intact(object, content)),
             Err(fault) => {
                 self.unusable.push(Unusable { object, fault });

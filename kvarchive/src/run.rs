@@ -1,50 +1,49 @@
-//! `kvarchive run`: saves a cluster's log and bases continuously. It uses three threads, so that a
-//! slow node or bucket in one job does not hold up the others.
+//! `kvarchive run` and `save`, which save a cluster's log and bases.
 //!
-//! The *follower* reads the log, and packs the new entries into an object every few seconds. The
-//! *uploader* writes those objects to the archive, in order. The *keeper* takes bases and prunes.
+//! The *follower* reads the log, and packs the new entries into objects. The *uploader* writes
+//! those objects to the archive, in order. The *keeper* takes bases and prunes. `run` gives each a
+//! thread, so that a slow node or bucket in one job does not hold up the others. `save` lets them
+//! take turns, and gives up where `run` would try again.
 
 mod base_reader; // reads a base from a node
 mod collector; // gathers pages of the log into objects, and judges their times
+mod connection; // reaches the cluster
 mod follower; // reads the log
 mod keeper; // takes bases, and prunes
 mod metrics; // what Prometheus reads
 mod steady_clock; // the time by which old objects are pruned
-mod trouble; // logs a lasting failure
+mod stop; // SIGTERM and SIGINT
 mod uploader; // writes the log objects
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io::{self, Write as _};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytesize::ByteSize;
-use clerk::internal::{Driver, requests};
-use clerk::{ClerkError, Reason, RefusedReason, Tried};
+use connection::{find_cluster, new_driver};
 use follower::Follower;
+use keeper::Keeper;
 use parking_lot::Mutex;
 use raft::Index;
 use steady_clock::SteadyClock;
-use tokio::runtime::Runtime;
-use tokio::signal::unix::{SignalKind, signal};
-use trouble::Trouble;
 
 use crate::catalog::timeline::Timeline;
 use crate::failure::{Exit, Failure};
 use crate::keys::Encryption;
-use crate::limits::{MEMORY_BYTES_MIN, POLL_INTERVAL, RETRY_PAUSE, STOP_WAIT, queue_bytes};
+use crate::limits::{BASE_INTERVAL, MEMORY_BYTES_MIN, POLL_INTERVAL, queue_bytes};
 use crate::log;
-use crate::name::Cluster;
-use crate::options::RunArgs;
+use crate::name::{Cluster, LogName};
+use crate::options::{ArchiverArgs, RunArgs};
 use crate::target::{ROLLED_BACK_FILE, Target};
-
-/// Whether SIGTERM or SIGINT has arrived.
-static MUST_STOP: AtomicBool = AtomicBool::new(false);
 
 /// What the threads of an archiver share.
 struct Archiver {
     cluster: Cluster,
     target: Target,
     encryption: Encryption,
+    options: clerk::Options,
+    /// Whether it waits for a cluster that does not answer.
+    is_patient: bool,
     /// The retention period (`--keep`), or `None` if nothing is ever pruned.
     keep: Option<Duration>,
     /// The limit of `State::queued_bytes`.
@@ -58,6 +57,8 @@ struct Archiver {
 /// The progress of a running archiver, which its threads update and its metrics show.
 #[derive(Clone, Copy, Default)]
 struct State {
+    /// Whether the archiver has found its cluster and its place in the archive.
+    has_begun: bool,
     /// Whether the cluster answers, and has shown that its log continues the archive.
     is_following: bool,
     /// The last log position that has been read from the cluster.
@@ -78,7 +79,8 @@ struct State {
     /// The total size of the log objects that are not uploaded yet.
     queued_bytes: u64,
     gap_count: u64,
-    failure_count: u64,
+    /// How often an object that the present needs was found to be gone or unreadable.
+    loss_count: u64,
 }
 
 impl State {
@@ -90,67 +92,137 @@ impl State {
     }
 }
 
-pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
-    if args.recipient.is_empty() && !args.unencrypted {
-        return Err(Exit::Usage.with_message(
-            "an archive keeps every value, even deleted ones. Encrypt it with --recipient KEY, \
-             which `kvarchive keygen FILE` prints, or decline that with --unencrypted",
-        ));
-    }
-    let queue_bytes_max = queue_bytes(memory_bytes()?);
-    let encryption = Encryption::new(&args.recipient)?;
-    let tls = load_tls(args)?;
-    let target = Target::create(&args.target)?;
-    if let Some(tls) = &tls {
-        target.runtime.spawn(warn_before_expiry(tls.clone()));
-    }
-    let options = clerk::Options::default().with_tls(tls).with_token_file(args.token_file.clone());
-    let state: Arc<Mutex<State>> = Arc::default();
-    if let Some(address) = args.listen_metrics {
-        metrics::serve(address, target.runtime, Arc::clone(&state))?;
-    }
-    // A wrong target is reported at once, even if the cluster is down.
-    target.clusters()?;
-    let (cluster, position) = find_cluster(&args.endpoints, &options)?;
-    if target.is_marked_rolled_back(cluster)? {
-        return Err(rolled_back(cluster));
-    }
-    let catalog = target.recent_catalog(cluster, encryption.tag)?;
-    let end = catalog
-        .log
-        .iter()
-        .map(|object| object.name)
-        .max_by_key(|name| (name.last, name.fingerprint));
-    let end_ms = Timeline::of(&catalog).end_ms().unwrap_or(0);
-    *state.lock() = State { uploaded_ms: end_ms, restorable_ms: end_ms, ..State::default() };
-    drop(catalog);
-    if end.is_some_and(|end| end.key != encryption.tag) {
-        log("warning: the newest objects have another --recipient, or are encrypted differently. \
-             Unless you are changing the key, give all archivers the same one");
-    }
-    log(format_args!(
-        "saving cluster {cluster} to {}, after position {}",
-        target.shown,
-        end.map_or(position, |end| end.last).0
-    ));
+/// Where an archiver begins to read the log.
+#[derive(Clone, Copy)]
+struct Start {
+    /// The archive's last log object, if it has one.
+    end: Option<LogName>,
+    /// The cluster's position.
+    position: Index,
+}
 
-    // Until here a signal may end the process at once, because nothing is unsaved.
-    catch_signals(target.runtime)?;
-    let options = options.with_cluster_id(cluster.id).with_origin(cluster.origin);
-    let addresses = Mutex::new(args.endpoints.clone());
-    let keep = args.keep;
-    let archiver =
-        Arc::new(Archiver { cluster, target, encryption, keep, queue_bytes_max, addresses, state });
+/// Runs `kvarchive run`.
+pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
+    let (archiver, start) = Archiver::begin(&args.archiver, Some(args))?;
+    let archiver = Arc::new(archiver);
     let (queue, queued) = mpsc::channel();
-    let driver = new_driver(&args.endpoints, &options)?;
-    let follower = Follower::new(&archiver, driver, queue, end, position, args.interval);
-    let keeper = keeper::Keeper::new(Arc::clone(&archiver), args, options);
+    let follower = Follower::new(&archiver, queue, start, args.interval)?;
+    let by_default = args.keep.map_or(BASE_INTERVAL, |keep| keep.min(BASE_INTERVAL));
+    let base_interval = args.base_interval.unwrap_or(by_default);
+    let interval = args.interval;
     let for_uploader = Arc::clone(&archiver);
+    let for_keeper = Arc::clone(&archiver);
     spawn("uploader", move || uploader::run(&for_uploader, &queued))?;
-    spawn("keeper", move || keeper.run())?;
+    spawn("keeper", move || Keeper::new(&for_keeper, base_interval).run(interval))?;
     let followed = follower.run();
-    let flushed = wait_for_uploads(&archiver);
-    followed.and(flushed)
+    // The queued objects may be the only copy of the last writes, so only a signal ends this wait.
+    while archiver.state.lock().queued_bytes > 0 {
+        pause(POLL_INTERVAL / 10);
+    }
+    let stopped = stop::outcome(&archiver.state.lock());
+    followed.and(stopped)
+}
+
+/// Runs `kvarchive save`.
+pub(crate) fn save(args: &ArchiverArgs) -> Result<(), Failure> {
+    let (archiver, start) = Archiver::begin(args, None)?;
+    let (queue, queued) = mpsc::channel();
+    let mut follower = Follower::new(&archiver, queue, start, POLL_INTERVAL)?;
+    let mut keeper = Keeper::new(&archiver, BASE_INTERVAL);
+    // A new base is ahead of the saved log, and only a listing shows that both are stored.
+    let state = loop {
+        follower
+            .catch_up(|| queued.try_iter().try_for_each(|it| uploader::upload(&archiver, &it)))?;
+        let state = *archiver.state.lock();
+        if keeper.review(&state)?.is_some() {
+            break state;
+        }
+    };
+    let position = state.read_position.0;
+    writeln!(io::stdout(), "cluster {}: saved up to position {position}", archiver.cluster)?;
+    if state.gap_count > 0 {
+        return Err(Exit::Gap.with_message("the archive is up to date, but has got a gap"));
+    }
+    Ok(())
+}
+
+impl Archiver {
+    /// Opens the target, and finds the cluster and the end of its archive. `lasting` has the
+    /// further options of `kvarchive run`.
+    fn begin(args: &ArchiverArgs, lasting: Option<&RunArgs>) -> Result<(Archiver, Start), Failure> {
+        if args.recipient.is_empty() && !args.unencrypted {
+            return Err(Exit::Usage.with_message(
+                "an archive keeps every value, even deleted ones. Encrypt it with --recipient \
+                 KEY, which `kvarchive keygen FILE` prints, or decline that with --unencrypted",
+            ));
+        }
+        let queue_bytes_max = queue_bytes(memory_bytes()?);
+        let encryption = Encryption::new(&args.recipient)?;
+        let tls = connection::load_tls(args)?;
+        let target = Target::create(&args.target)?;
+        if let Some(tls) = &tls {
+            target.runtime.spawn(connection::warn_before_expiry(tls.clone()));
+        }
+        let state: Arc<Mutex<State>> = Arc::default();
+        if let Some(lasting) = lasting {
+            stop::watch_signals(target.runtime, Arc::clone(&state))?;
+            if let Some(address) = lasting.listen_metrics {
+                metrics::serve(address, target.runtime, Arc::clone(&state))?;
+            }
+        }
+        // A wrong target is reported at once, even if the cluster is down.
+        target.clusters()?;
+        let options = clerk::Options::default().with_tls(tls);
+        let options = options.with_token_file(args.token_file.clone());
+        let is_patient = lasting.is_some();
+        let (cluster, position) = find_cluster(&args.endpoints, &options, is_patient)?;
+        let archiver = Archiver {
+            cluster,
+            target,
+            encryption,
+            options: options.with_cluster_id(cluster.id).with_origin(cluster.origin),
+            is_patient,
+            keep: lasting.and_then(|lasting| lasting.keep),
+            queue_bytes_max,
+            addresses: Mutex::new(args.endpoints.clone()),
+            state,
+        };
+        let end = archiver.find_end()?;
+        log(format_args!(
+            "saving cluster {cluster} to {}, after position {}",
+            archiver.target.shown,
+            end.map_or(position, |end| end.last).0
+        ));
+        Ok((archiver, Start { end, position }))
+    }
+
+    /// Returns the archive's last log object, if it has one, and notes its last time.
+    fn find_end(&self) -> Result<Option<LogName>, Failure> {
+        let Archiver { cluster, target, encryption, state, .. } = self;
+        if target.is_marked_rolled_back(*cluster)? {
+            return Err(rolled_back(*cluster));
+        }
+        let catalog = target.recent_catalog(*cluster, encryption.tag)?;
+        let names = catalog.log.iter().map(|object| object.name);
+        let end = names.max_by_key(|name| (name.last, name.fingerprint));
+        if end.is_some_and(|end| end.key != encryption.tag) {
+            log("warning: the newest objects have another --recipient, or are encrypted \
+                 differently. Unless you are changing the key, give all archivers the same one");
+        }
+        let end_ms = Timeline::of(&catalog.readable()).end_ms().unwrap_or(0);
+        *state.lock() = State {
+            has_begun: true,
+            uploaded_ms: end_ms,
+            restorable_ms: end_ms,
+            ..State::default()
+        };
+        Ok(end)
+    }
+
+    /// Returns a new client of the cluster.
+    fn driver(&self) -> Result<clerk::internal::Driver, Failure> {
+        new_driver(&self.addresses.lock(), &self.options)
+    }
 }
 
 /// Returns the memory that this process may use. Fails if that is less than an archiver needs.
@@ -168,25 +240,6 @@ fn memory_bytes() -> Result<u64, Failure> {
     }
 }
 
-/// Installs handlers for SIGTERM and SIGINT that set `MUST_STOP`. SIGHUP is left alone, so that
-/// `nohup` works.
-fn catch_signals(runtime: &Runtime) -> Result<(), Failure> {
-    let _entered = runtime.enter();
-    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        let mut signals = signal(kind)
-            .map_err(|error| Exit::Local.with_message(format!("cannot handle signals: {error}")))?;
-        runtime.spawn(async move {
-            signals.recv().await;
-            MUST_STOP.store(true, Ordering::Relaxed);
-        });
-    }
-    Ok(())
-}
-
-fn must_stop() -> bool {
-    MUST_STOP.load(Ordering::Relaxed)
-}
-
 /// Sleeps for a time between two attempts or polls.
 fn pause(time: Duration) {
     // sleeps because neither the nodes nor the target announce that they have something new
@@ -200,66 +253,6 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure
         .map_err(|error| Exit::Local.with_message(format!("cannot start a thread: {error}")))
 }
 
-fn load_tls(args: &RunArgs) -> Result<Option<tls::Client>, Failure> {
-    let [ca, cert, key] = [&args.tls_ca, &args.tls_cert, &args.tls_key]
-        .map(|file| file.as_deref().or(args.tls.as_deref()));
-    let tls = ca.map(|ca| tls::Client::load(ca, cert.zip(key))).transpose();
-    tls.map_err(|error| Exit::Usage.with_message(error.to_string()))
-}
-
-/// Logs a warning now and once a day, as long as the archiver's certificate expires soon.
-async fn warn_before_expiry(tls: tls::Client) {
-    let mut days = tokio::time::interval(Duration::from_hours(24));
-    loop {
-        days.tick().await;
-        if let Some(warning) = tls.expiry_warning() {
-            log(format_args!("warning: {warning}"));
-        }
-    }
-}
-
-fn new_driver(endpoints: &[String], options: &clerk::Options) -> Result<Driver, Failure> {
-    Driver::new(endpoints, options.clone())
-        .map_err(|error| Exit::Local.with_message(error.to_string()))
-}
-
-/// Waits until the cluster answers, and returns its identity and its present position.
-fn find_cluster(
-    endpoints: &[String],
-    options: &clerk::Options,
-) -> Result<(Cluster, Index), Failure> {
-    let mut trouble = Trouble::new("the cluster answers");
-    loop {
-        // A client that has met a cluster before it had formed does not know its origin.
-        let mut driver = new_driver(endpoints, options)?;
-        match (driver.execute(requests::log(None)), driver.cluster_id().zip(driver.origin())) {
-            (Ok(page), Some((id, origin))) => return Ok((Cluster { id, origin }, page.position)),
-            (Ok(_), None) => {}
-            (Err(error), _) => {
-                fail_if_refused(&error)?;
-                trouble.failed(format_args!("waiting for the cluster: {error}"));
-            }
-        }
-        pause(RETRY_PAUSE);
-    }
-}
-
-/// Fails if `error` means that the cluster will go on refusing this process.
-fn fail_if_refused(error: &ClerkError) -> Result<(), Failure> {
-    let message = match error {
-        ClerkError::Denied { message } => format!("only an admin can read the log: {message}"),
-        ClerkError::Refused { endpoints, .. } if endpoints.iter().any(is_of_other_cluster) => {
-            format!(
-                "{error}. If the cluster was restored or founded again, start the archiver again: \
-                 it then writes to a new folder"
-            )
-        }
-        ClerkError::Refused { .. } => error.to_string(),
-        _ => return Ok(()),
-    };
-    Err(Exit::Refused.with_message(message))
-}
-
 /// Returns the error for a cluster that has lost log entries which its archive holds, probably
 /// because the disks of all nodes were rolled back.
 fn rolled_back(cluster: Cluster) -> Failure {
@@ -268,29 +261,4 @@ fn rolled_back(cluster: Cluster) -> Failure {
          unchanged, and has the newer data. To save this cluster too, choose another target. If the \
          newer disks are in use again, delete {cluster}/{ROLLED_BACK_FILE} in the target"
     ))
-}
-
-fn is_of_other_cluster(tried: &Tried) -> bool {
-    matches!(tried.reason, Reason::Refused { reason: RefusedReason::WrongCluster, .. })
-}
-
-/// Waits until all queued log objects are uploaded. They may be the only copy of the last writes,
-/// so it gives up only after SIGTERM or SIGINT and a further `STOP_WAIT`.
-fn wait_for_uploads(archiver: &Archiver) -> Result<(), Failure> {
-    let mut deadline = None;
-    loop {
-        let state = *archiver.state.lock();
-        if state.queued_bytes == 0 {
-            log(format_args!("stopped at position {}", state.read_position.0));
-            return Ok(());
-        }
-        if must_stop() && *deadline.get_or_insert(Instant::now() + STOP_WAIT) < Instant::now() {
-            return Err(Exit::Target.with_message(format!(
-                "stopped, although the target has not taken the entries up to position {}. The \
-                 next start reads them again, if the nodes still have them",
-                state.read_position.0
-            )));
-        }
-        pause(POLL_INTERVAL / 10);
-    }
 }

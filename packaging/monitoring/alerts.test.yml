@@ -289,3 +289,66 @@ tests:
         eval_time: 80m
         exp_samples:
           - {labels: '{alertname="KvarchiveGap", severity="warning"}', value: 1}
+
+  - name: one of three clusters is down, and the targets of another have gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x20}
+      - {series: 'up{job="kvnode-prod", instance="n1"}', values: 1x4 0x15}
+      - {series: 'up{job="kvnode-test", instance="n1"}', values: 1x10 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="KvnodeClusterDown", severity="critical"}', value: 1}
+          - {labels: '{alertname="KvnodeDown", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="KvnodeClusterDown", severity="critical"}', value: 2}
+          - {labels: '{alertname="KvnodeDown", severity="warning"}', value: 1}
+
+  - name: beside an archiver that works, one is down, one cannot prune and one saves nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x60}
+      - {series: 'up{job="kvarchive", instance="a1"}', values: 1x60}
+      - {series: 'kvarchive_restorable_timestamp_seconds{job="kvarchive", instance="a1"}', values: 0+60x60}
+      - {series: 'kvarchive_failing{job="kvarchive", instance="a1"}', values: 0 1x5 0x55}
+      - {series: 'up{job="kvarchive", instance="a2"}', values: 0x60}
+      - {series: 'kvarchive_failing{job="kvarchive", instance="a3"}', values: 1x60}
+      - {series: 'kvarchive_restorable_timestamp_seconds{job="kvarchive", instance="a4"}', values: 0x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveFails", severity="warning"}', value: 3}
+
+  - name: an object is lost
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x150}
+      - {series: 'kvarchive_losses_total{job="kvarchive", instance="a1"}', values: 0x70 1x80}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 75m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveLoss", severity="warning"}', value: 1}
+      - expr: *firing
+        eval_time: 140m
+        exp_samples: []
+
+  - name: of four checks one passes, one finds a gap, one fails, and one is old
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvnode", instance="n1"}', values: 1x10}
+      - {series: 'kvarchive_verify_exit_code{job="node", instance="a1"}', values: 0x10}
+      - {series: 'kvarchive_verify_timestamp_seconds{job="node", instance="a1"}', values: 0x10}
+      - {series: 'kvarchive_verify_exit_code{job="node", instance="a2"}', values: 7x10}
+      - {series: 'kvarchive_verify_exit_code{job="node", instance="a3"}', values: 1x10}
+      - {series: 'kvarchive_verify_timestamp_seconds{job="node", instance="a4"}', values: -200000x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="KvarchiveNotVerified", severity="warning"}', value: 2}

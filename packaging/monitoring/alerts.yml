@@ -1,4 +1,4 @@
-# Alert rules for Prometheus; docs/operate/monitoring.md explains each of them. They expect that all nodes of a cluster are the targets of one job:
+# Alert rules for Prometheus; docs/operate/monitoring.md explains each of them. They expect one job for each cluster, whose name begins with kvnode:
 #
 #   scrape_configs:
 #     - job_name: kvnode
@@ -8,15 +8,18 @@
 #
 # That certificate needs no user and no role: kvnode certs client prometheus
 #
-# If you run kvarchive with KVARCHIVE_LISTEN_METRICS, make the archivers of one target a job, whose name begins with kvarchive:
+# If you run kvarchive with KVARCHIVE_LISTEN_METRICS, make the archivers of one cluster and target a job, whose name begins with kvarchive:
 #
 #     - job_name: kvarchive
 #       static_configs: [{targets: ["10.0.0.1:7417", "10.0.0.2:7417"]}]
 groups:
   - name: kvnode
     rules:
+      # Service discovery may drop all targets of a job, which then counts as down for six hours.
       - alert: KvnodeClusterDown
-        expr: max by (job) (up{job="kvnode"}) == 0 or absent(up{job="kvnode"})
+        expr: |
+          group by (job) (last_over_time(up{job=~"kvnode.*"}[6h])) unless max by (job) (up) == 1
+          or absent_over_time(up{job=~"kvnode.*"}[6h])
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -63,7 +66,7 @@ groups:
           description: The node refuses requests, would not start again, or could not replace another one. `kvcli doctor` says what to do.
 
       - alert: KvnodeDown
-        expr: up{job="kvnode"} == 0
+        expr: up{job=~"kvnode.*"} == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -78,7 +81,7 @@ groups:
           description: The last lines of its log before each start say why it ended.
 
       - alert: KvnodePeerUnreachable
-        expr: kvnode_peer_connected == 0 and on (instance) up == 1
+        expr: kvnode_peer_connected == 0 and on (job, instance) up == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -189,7 +192,9 @@ groups:
           description: Each change delays writes. Machines that stall and links that break cause them; see kvcli doctor.
 
       - alert: KvarchiveTooOld
-        expr: time() - max by (job) (kvarchive_restorable_timestamp_seconds) > 300 or max by (job) (up{job=~"kvarchive.*"}) == 0
+        expr: |
+          time() - max by (job) (kvarchive_restorable_timestamp_seconds) > 300
+          or group by (job) (last_over_time(up{job=~"kvarchive.*"}[6h])) unless max by (job) (up) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -207,3 +212,25 @@ groups:
         annotations:
           summary: "An archiver of {{ $labels.job }} has missed entries in the last hour"
           description: "`kvarchive status` shows which moments cannot be restored. A second archiver on another machine prevents most gaps."
+
+      - alert: KvarchiveLoss
+        expr: increase(kvarchive_losses_total[1h]) > 0 or (kvarchive_losses_total > 0 unless kvarchive_losses_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.job }} has lost an object in the last hour"
+          description: Find what deletes objects or changes their storage class. `kvarchive status` shows which moments are lost.
+
+      - alert: KvarchiveFails
+        expr: max by (job, instance) (kvarchive_failing > 0 or up{job=~"kvarchive.*"} == 0 or time() - kvarchive_restorable_timestamp_seconds > 300)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archiver {{ $labels.instance }} of {{ $labels.job }} is down, or keeps failing"
+          description: "`journalctl -u kvarchive` says why."
+
+      - alert: KvarchiveNotVerified
+        expr: (kvarchive_verify_exit_code != 0 != 7) or time() - kvarchive_verify_timestamp_seconds > 2 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last check of an archive on {{ $labels.instance }} has failed, or is two days old"
+          description: "`journalctl -u kvarchive-verify` says why."

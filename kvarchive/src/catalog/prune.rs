@@ -62,6 +62,10 @@ impl Pruning {
         pruning
     }
 
+    pub(crate) fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.first.iter().chain(&self.then)
+    }
+
     fn delete(&mut self, base: &Base) {
         for part in &base.parts {
             let step = if part.name.is_last { &mut self.first } else { &mut self.then };

@@ -202,3 +202,22 @@ fn a_list_of_changes_may_begin_in_a_gap_but_not_at_a_time_for_which_a_clock_was_
     let set_back = [base(5, 0), log(0, 10, 50), log(10, 15, 60), log(15, 20, 40), log(20, 30, 70)];
     assert!(rough(&set_back, 55).unwrap_err().contains("twice"));
 }
+
+#[test]
+fn a_jump_of_the_clocks_does_not_count_as_time_that_can_be_restored() {
+    let before = [base(0, 0), log(0, 10, 10), log(10, 20, 50)];
+    let jumped = [log(20, 30, None), log(30, 40, 9000), log(40, 50, 9010)];
+    let timeline = Timeline::of(&catalog(&[before, jumped].concat()));
+    let starts = [5_000, 30_000, 51_000].map(|length_ms| timeline.start_of_last(length_ms));
+    assert_eq!(starts, [Some(9_005_000), Some(30_000), None]);
+}
+
+#[test]
+fn a_base_with_a_cold_part_is_neither_restorable_nor_damaged() {
+    let cold = part(5, 0, 0, false);
+    let mut catalog = catalog(&[cold, part(5, 0, 1, true), log(0, 30, 30), base(20, 20)]);
+    catalog.cold.insert(cold);
+    let readable = catalog.readable();
+    assert_eq!(readable.stretches(), [Stretch { first: Index(20), last: Index(30) }]);
+    assert!(readable.incomplete.is_empty());
+}

@@ -108,6 +108,19 @@ impl Timeline {
         self.spans.last().map(|span| span.last_ms)
     }
 
+    /// Returns the time after which the spans have `length_ms` in total, or `None` if they have
+    /// less. Gaps and jumps of the clocks do not count.
+    pub(crate) fn start_of_last(&self, mut length_ms: u64) -> Option<u64> {
+        for span in self.spans.iter().rev() {
+            let span_ms = span.last_ms - span.first().time_ms;
+            if length_ms <= span_ms {
+                return Some(span.last_ms - length_ms);
+            }
+            length_ms -= span_ms;
+        }
+        None
+    }
+
     /// Returns where a replay must stop to restore the state at `time_ms`. Fails with a message for
     /// the user if the archive lacks that time, or has it twice.
     pub(crate) fn goal(&self, time_ms: u64) -> Result<Goal, String> {

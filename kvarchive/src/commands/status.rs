@@ -1,6 +1,7 @@
-//! `kvarchive status`: reports what an archive can restore, judging by the names and sizes of its
-//! objects. The exit code tells monitoring whether the archive is healthy.
+//! `kvarchive status`: reports what an archive can restore, judging by the listing of its objects
+//! and by reading a few. The exit code tells monitoring whether the archive is healthy.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 
@@ -10,11 +11,14 @@ use raft::Index;
 use serde::Serialize;
 
 use crate::catalog::Catalog;
+use crate::catalog::succession::successors;
 use crate::catalog::timeline::{Span, Timeline};
 use crate::failure::{Exit, Failure};
 use crate::limits::CLOCK_TOLERANCE_MS;
-use crate::name::KeyTag;
+use crate::name::{Cluster, KeyTag, Object};
+use crate::object::Fault;
 use crate::options::StatusArgs;
+use crate::replayer::Unusable;
 use crate::target::Target;
 use crate::time::{self, shown, shown_age};
 
@@ -23,18 +27,22 @@ const SHOWN_DAMAGE_MAX: usize = 10;
 
 /// The state of one cluster's archive. docs/reference/commands.md describes the fields.
 #[derive(Serialize)]
-pub(super) struct Report {
+struct Report {
     cluster: String,
+    /// The cluster that has taken this one's place, so that its archive may be old.
+    replaced_by: Option<String>,
     restorable: Vec<Range>,
     gaps: Vec<Range>,
     /// The ranges that can be restored only by position, because a clock was wrong.
     untimed: Vec<Range>,
-    pub(super) damage: Vec<String>,
+    damage: Vec<String>,
     age_ms: Option<u64>,
     idle_since: Option<String>,
     bases: usize,
     objects: usize,
     bytes: u64,
+    /// The number of objects that are left out because they are in an offline storage class.
+    cold_objects: usize,
     encrypted: bool,
     /// The number of different sets of public keys (`--recipient`) for which objects are encrypted.
     /// Unencrypted objects count as one set.
@@ -59,14 +67,45 @@ struct Bound {
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let target = Target::open(&args.source.target)?;
-    let catalogs = super::catalogs(&target, &args.source)?;
-    conclude(&catalogs.iter().map(Report::of).collect::<Vec<_>>(), args)
+    let mut catalogs = super::catalogs(&target, &args.source)?;
+    let mut unusable = Vec::new();
+    for catalog in &catalogs {
+        for object in samples(catalog) {
+            let fault = target.probe(catalog.cluster, object)?;
+            unusable.extend(fault.map(|fault| (catalog.cluster, Unusable { object, fault })));
+        }
+    }
+    // It may have been pruned since the listing.
+    if unusable.iter().any(|(_, it)| it.fault == Fault::Missing) {
+        catalogs = super::catalogs(&target, &args.source)?;
+    }
+    conclude(catalogs, &unusable, args)
 }
 
-/// Prints one report per cluster, and fails if the archive is unhealthy. Damage, or having nothing
-/// to restore, is a failure in any cluster. Age and gaps count only in the last report, because
-/// nothing is added to the archive of a cluster that was replaced.
-pub(super) fn conclude(reports: &[Report], args: &StatusArgs) -> Result<(), Failure> {
+/// Returns the objects that show whether an archive can be read: a part of its oldest and of its
+/// newest base, and its newest log object.
+fn samples(catalog: &Catalog) -> BTreeSet<Object> {
+    let is_warm = |object: &Object| !catalog.cold.contains(object);
+    let parts = || catalog.bases.iter().map(|base| Object::from(base.parts[0])).filter(is_warm);
+    let log = catalog.log.iter().map(|object| Object::from(*object)).rfind(is_warm);
+    [parts().next(), parts().next_back(), log].into_iter().flatten().collect()
+}
+
+/// Prints one report per cluster, in which the `unusable` objects that are still listed count as
+/// damage, and fails if the archive is unhealthy. Damage, or having nothing to restore, is a
+/// failure in any cluster. Age and gaps do not count in one that was replaced.
+pub(super) fn conclude(
+    catalogs: Vec<Catalog>,
+    unusable: &[(Cluster, Unusable)],
+    args: &StatusArgs,
+) -> Result<(), Failure> {
+    let successors = successors(&catalogs);
+    let reports = Vec::from_iter(catalogs.into_iter().map(|catalog| {
+        let cluster = catalog.cluster;
+        let own = unusable.iter().filter(|(of, _)| *of == cluster).map(|(_, it)| *it);
+        let replaced_by = successors.get(&cluster).map(Cluster::to_string);
+        Report { replaced_by, ..Report::without(catalog.readable(), own.collect()) }
+    }));
     let text = match args.json {
         true => serde_json::json!({ "clusters": reports }).to_string() + "\n",
         false => reports.iter().map(Report::text).collect::<Vec<_>>().join("\n"),
@@ -79,19 +118,43 @@ pub(super) fn conclude(reports: &[Report], args: &StatusArgs) -> Result<(), Fail
             damaged.cluster
         )));
     }
-    if let Some(earlier) = reports.iter().rev().skip(1).find(|report| report.restorable.is_empty())
-    {
+    let (replaced, living): (Vec<_>, Vec<_>) =
+        reports.iter().partition(|report| report.replaced_by.is_some());
+    if let Some(earlier) = replaced.iter().find(|report| report.restorable.is_empty()) {
         return Err(Exit::No.with_message(format!(
             "nothing of the earlier cluster {} can be restored. Put its bases back from a copy, or \
              delete its folder",
             earlier.cluster
         )));
     }
-    reports.last().map_or(Ok(()), |current| current.verdict(time::millis(args.max_age)))
+    let failures = living.iter().filter_map(|report| {
+        let failure = report.verdict(time::millis(args.max_age)).err()?;
+        Some(match reports.len() {
+            1 => failure,
+            _ => failure.exit.with_message(format!("cluster {}: {failure}", report.cluster)),
+        })
+    });
+    let worst_first = failures.sorted_by_key(|failure| failure.exit == Exit::Gap);
+    Failure::of_all(worst_first.collect()).map_or(Ok(()), Err)
 }
 
 impl Report {
-    pub(super) fn of(catalog: &Catalog) -> Report {
+    /// Returns the report on a catalog, in which its `unusable` objects are listed as damage and do
+    /// not count towards what can be restored.
+    fn without(catalog: Catalog, mut unusable: Vec<Unusable>) -> Report {
+        if unusable.is_empty() {
+            return Report::of(&catalog);
+        }
+        let mut objects = BTreeSet::from_iter(unusable.iter().map(|it| it.object));
+        objects = catalog.objects().filter(|object| objects.contains(object)).collect();
+        unusable.retain(|it| objects.contains(&it.object));
+        let explained = BTreeSet::from_iter(unusable.iter().map(|it| it.explain(catalog.cluster)));
+        let mut report = Report::of(&catalog.without(|object| objects.contains(object)));
+        report.damage.splice(..0, explained);
+        report
+    }
+
+    fn of(catalog: &Catalog) -> Report {
         let timeline = Timeline::of(catalog);
         let stretches = catalog.stretches();
         let log_end = catalog.log_end().unwrap_or_default();
@@ -130,6 +193,7 @@ impl Report {
         let end_ms = timeline.end_ms();
         Report {
             cluster: catalog.cluster.to_string(),
+            replaced_by: None,
             restorable,
             gaps,
             untimed,
@@ -139,6 +203,7 @@ impl Report {
             bases: catalog.bases.len(),
             objects: catalog.objects().count(),
             bytes: catalog.objects().map(|object| object.len).sum(),
+            cold_objects: catalog.cold.len(),
             encrypted: catalog.objects().all(|object| object.name.key() != KeyTag::UNENCRYPTED),
             keys: catalog.objects().map(|object| object.name.key()).unique_by(|key| key.0).count(),
             end_ms,
@@ -148,6 +213,9 @@ impl Report {
     fn text(&self) -> String {
         let mut text = format!("cluster {}\n", self.cluster);
         let mut line = |label: &str, value: String| _ = writeln!(text, "  {label:12}{value}");
+        if let Some(successor) = &self.replaced_by {
+            line("replaced by", successor.clone());
+        }
         let kinds =
             [("restorable", &self.restorable), ("gap", &self.gaps), ("no times", &self.untimed)];
         let mut ranges: Vec<_> = kinds
@@ -179,6 +247,9 @@ impl Report {
         }
         let encryption = if self.encrypted { "encrypted" } else { "not encrypted" };
         line("size", format!("{} in {} objects, {encryption}", ByteSize(self.bytes), self.objects));
+        if self.cold_objects > 0 {
+            line("offline", format!("{} more objects, by their storage class", self.cold_objects));
+        }
         if self.keys > 1 {
             line("keys", format!("{} different ones; a restore may need each", self.keys));
         }
@@ -194,6 +265,11 @@ impl Report {
 
     fn verdict(&self, age_ms_max: u64) -> Result<(), Failure> {
         let no = |message: String| Err(Exit::No.with_message(message));
+        if self.restorable.is_empty() && self.cold_objects > 0 {
+            return no("nothing can be restored now, because objects are in an offline storage \
+                       class, such as Glacier. Change the bucket's lifecycle rules"
+                .to_owned());
+        }
         let Some(newest) = self.restorable.last() else {
             return no(
                 "nothing can be restored yet. If that lasts, see the log of `kvarchive run`"
@@ -214,7 +290,7 @@ impl Report {
             Some((_, age_ms)) if age_ms_max < age_ms => {
                 return no(format!(
                     "the archive has ended {} ago. {advice}. If this cluster no longer exists, \
-                     raise --max-age",
+                     raise --max-age, choose another with --cluster, or delete its folder",
                     shown_age(age_ms)
                 ));
             }

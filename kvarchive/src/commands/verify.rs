@@ -1,19 +1,19 @@
 //! `kvarchive verify`: loads every base, replays the log from each to the next, and then reports
 //! like `status`, without the objects that have proved unusable.
 
-use std::collections::BTreeSet;
-
+use cli::NewFile;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use raft::Index;
 
-use super::status::{self, Report};
-use crate::catalog::Catalog;
+use super::status;
 use crate::failure::{Exit, Failure};
 use crate::keys::PrivateKeys;
-use crate::name::{Listed, Object};
 use crate::object::Fault;
 use crate::options::VerifyArgs;
 use crate::replayer::{Reader, Unusable, compare_digest};
 use crate::target::Target;
+use crate::time;
 
 /// The position and digest of a base that was loaded.
 struct Loaded {
@@ -22,10 +22,35 @@ struct Loaded {
 }
 
 pub(crate) fn run(args: &VerifyArgs) -> Result<(), Failure> {
+    let verified = verify_all(args);
+    let Some(path) = &args.metrics_file else { return verified };
+    let text = metrics(verified.as_ref().map_or_else(|failure| failure.exit.into(), |()| 0));
+    let written = NewFile::replace(path, text.as_bytes(), 0o666).map_err(|error| {
+        Exit::Local.with_message(format!("--metrics-file {}: {error}", path.display()))
+    });
+    // Monitoring may ignore the exit code of a gap.
+    let failures = [written.err(), verified.err()];
+    Failure::of_all(failures.into_iter().flatten().collect()).map_or(Ok(()), Err)
+}
+
+/// Returns the metrics of a check that has just ended, in the text format of Prometheus.
+pub(crate) fn metrics(exit_code: u8) -> String {
+    let mut registry = Registry::with_prefix("kvarchive_verify");
+    let code = ConstGauge::new(i64::from(exit_code));
+    registry.register("exit_code", "The exit code of the last check", code);
+    let now = ConstGauge::new((time::now_ms() / 1000).cast_signed());
+    registry.register("timestamp_seconds", "The time at which the last check has ended", now);
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &registry).expect("a string takes it");
+    text
+}
+
+fn verify_all(args: &VerifyArgs) -> Result<(), Failure> {
     let keys = PrivateKeys::read(&args.keys.key_file)?;
     let target = Target::open(&args.status.source.target)?;
     let mut unusable = Vec::new();
     for catalog in super::catalogs(&target, &args.status.source)? {
+        let catalog = catalog.readable();
         let mut reader = Reader::new(&target, &keys, &catalog);
         let verified = verify(&mut reader);
         reader.progress.clear();
@@ -37,14 +62,7 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     }
     // The replay may have taken long. A new listing gives the present age, and shows whether an
     // object that has disappeared was pruned or has left a gap.
-    let mut reports = Vec::new();
-    for catalog in super::catalogs(&target, &args.status.source)? {
-        let own = unusable
-            .iter()
-            .filter(|(cluster, it)| *cluster == catalog.cluster && it.fault != Fault::Missing);
-        reports.push(report(&catalog, &own.map(|(_, it)| *it).collect::<Vec<_>>()));
-    }
-    status::conclude(&reports, &args.status)?;
+    status::conclude(super::catalogs(&target, &args.status.source)?, &unusable, &args.status)?;
     crate::log("verified: the log was replayed from every base, and all digests match");
     Ok(())
 }
@@ -74,18 +92,4 @@ fn verify(reader: &mut Reader<'_>) -> Result<(), Failure> {
         Some(unusable) => Err(Exit::No.with_message(unusable.explain(catalog.cluster))),
         None => Ok(()),
     }
-}
-
-/// Returns the status report for `catalog`, in which the `unusable` objects are listed as damage
-/// and do not count towards what can be restored.
-fn report(catalog: &Catalog, unusable: &[Unusable]) -> Report {
-    let objects: BTreeSet<Object> = unusable.iter().map(|it| it.object).collect();
-    let usable = catalog.objects().filter(|object| !objects.contains(object));
-    let mut rest = Catalog::new(catalog.cluster, usable.map(Listed::Intact));
-    rest.damaged.clone_from(&catalog.damaged);
-    let mut report = Report::of(&rest);
-    let explained: BTreeSet<String> =
-        unusable.iter().map(|it| it.explain(catalog.cluster)).collect();
-    report.damage.splice(..0, explained);
-    report
 }

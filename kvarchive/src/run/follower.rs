@@ -9,14 +9,16 @@ use raft::Index;
 use wire::LogPage;
 
 use super::collector::{BadPage, Collector, RoundTrip};
+use super::connection::fail_if_final;
 use super::steady_clock::SteadyClock;
-use super::trouble::Trouble;
-use super::{Archiver, fail_if_refused, must_stop, pause, rolled_back};
+use super::stop::must_stop;
+use super::uploader::Queued;
+use super::{Archiver, Start, pause, rolled_back};
 use crate::failure::{Exit, Failure};
 use crate::limits::{DISK_READ_PAUSE, LAG_WARNING_AFTER, POLL_INTERVAL, idle_interval};
-use crate::name::{LogName, Name};
-use crate::object::{self, Sealed};
-use crate::{log, time};
+use crate::name::{Name, Object};
+use crate::trouble::Trouble;
+use crate::{log, object, time};
 
 /// How long an archiver goes on reading the log after SIGTERM or SIGINT at most, to save the writes
 /// from just before the signal.
@@ -25,7 +27,9 @@ const LAST_READ_TIME: Duration = Duration::from_secs(2);
 pub(super) struct Follower<'a> {
     archiver: &'a Archiver,
     driver: Driver,
-    queue: Sender<Sealed>,
+    queue: Sender<Queued>,
+    /// The cluster's position in the last reply.
+    position: Index,
     /// The number of connections that `driver` had made at the last reply. A change reveals a
     /// reconnection.
     greeting_count: u64,
@@ -46,17 +50,16 @@ pub(super) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    /// Returns a follower that reads the log after `end`, the archive's last log object, or after
-    /// `position` if the archive has none. It sends an object with the new entries to `queue` every
-    /// `interval`.
+    /// Returns a follower that reads the log after the archive's last log object, or after the
+    /// cluster's position if there is none. It sends an object with the new entries to `queue`
+    /// every `interval`.
     pub(super) fn new(
         archiver: &'a Archiver,
-        driver: Driver,
-        queue: Sender<Sealed>,
-        end: Option<LogName>,
-        position: Index,
+        queue: Sender<Queued>,
+        Start { end, position }: Start,
         interval: Duration,
-    ) -> Follower<'a> {
+    ) -> Result<Follower<'a>, Failure> {
+        let driver = archiver.driver()?;
         let collector = match end {
             Some(end) => Collector::after(end.last, end.fingerprint),
             None => Collector::after(position, 0),
@@ -64,10 +67,11 @@ impl<'a> Follower<'a> {
         let mut state = archiver.state.lock();
         state.read_position = collector.last();
         state.needed_position = collector.last();
-        Follower {
+        Ok(Follower {
             archiver,
             driver,
             queue,
+            position,
             greeting_count: 0,
             collector,
             interval,
@@ -79,7 +83,7 @@ impl<'a> Follower<'a> {
             cluster_trouble: Trouble::new("the cluster answers again"),
             clock_trouble: Trouble::new("the clocks agree again"),
             queue_trouble: Trouble::new("reading the log again"),
-        }
+        })
     }
 
     /// Reads the log until SIGTERM or SIGINT, or until the cluster refuses the archiver or
@@ -88,6 +92,29 @@ impl<'a> Follower<'a> {
         let result = self.follow();
         self.close_object();
         result
+    }
+
+    /// Reads the log up to the cluster's present position, and calls `upload` whenever the queue
+    /// may have got an object.
+    pub(super) fn catch_up(
+        &mut self,
+        upload: impl Fn() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut goal = None;
+        loop {
+            let wait = self.read_page()?;
+            let is_following = self.archiver.state.lock().is_following;
+            let is_done =
+                is_following && *goal.get_or_insert(self.position) <= self.collector.last();
+            if is_done || self.collector.is_full() {
+                self.close_object();
+            }
+            upload()?;
+            if is_done {
+                return Ok(());
+            }
+            pause(wait.min(DISK_READ_PAUSE));
+        }
     }
 
     fn follow(&mut self) -> Result<(), Failure> {
@@ -127,6 +154,7 @@ impl<'a> Follower<'a> {
             Err(error) => return self.request_failed(&error),
         };
         self.cluster_trouble.ended();
+        self.position = page.position;
         *self.archiver.addresses.lock() = self.driver.addresses();
         let greeting_count = self.driver.greeting_count();
         let has_reconnected =
@@ -188,7 +216,7 @@ impl<'a> Follower<'a> {
             }
             ClerkError::Rejected { reason: RejectedReason::NoSuchPosition } => Err(self.diverged()),
             _ => {
-                fail_if_refused(error)?;
+                fail_if_final(error, self.archiver.is_patient)?;
                 self.cluster_trouble.failed(format_args!("cannot read the log: {error}"));
                 Ok(POLL_INTERVAL)
             }
@@ -255,8 +283,10 @@ impl<'a> Follower<'a> {
         let Some((name, content)) = self.collector.take(encryption.tag) else { return };
         self.closed = Some(Instant::now());
         let sealed = object::seal(*cluster, Name::Log(name), &content, encryption);
-        state.lock().queued_bytes += sealed.object.len;
-        self.queue.send(sealed).expect("the uploader runs as long as this thread");
+        let object = Object { name, len: sealed.object.len };
+        state.lock().queued_bytes += object.len;
+        let queued = Queued { object, bytes: sealed.bytes.into() };
+        self.queue.send(queued).expect("the uploader runs as long as this thread");
     }
 
     /// Returns the error for a cluster that has lost entries which the archive holds, and marks the

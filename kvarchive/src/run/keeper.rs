@@ -1,54 +1,57 @@
-//! The archiver's thread that takes bases and prunes old objects. It decides from a listing of the
-//! archive, so the work of another archiver counts, and an object that somebody has deleted is
-//! noticed.
+//! Takes bases, and prunes old objects. It decides from a listing of the archive, so the work of
+//! another archiver counts, and an object that is lost, or was never stored, is noticed.
 
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
+use raft::Index;
 
 use super::base_reader::BaseReader;
-use super::trouble::Trouble;
-use super::{Archiver, State, new_driver, pause};
+use super::{Archiver, State, pause};
 use crate::catalog::Catalog;
 use crate::catalog::prune::Pruning;
-use crate::failure::Failure;
+use crate::catalog::timeline::Timeline;
+use crate::failure::{Exit, Failure};
 use crate::limits::{
-    BASE_ENTRIES_MAX, BASE_INTERVAL, BASE_KEEP_ALIVE_INTERVAL, BASE_RETRY_PAUSE_MAX, POLL_INTERVAL,
-    RETRY_PAUSE, REVIEW_INTERVAL_MAX, idle_interval,
+    BASE_ENTRIES_MAX, BASE_KEEP_ALIVE_INTERVAL, BASE_RETRY_PAUSE_MAX, POLL_INTERVAL,
+    PRUNE_INTERVAL_MAX, RETRY_PAUSE, REVIEW_PAUSE_FACTOR, REVIEW_PAUSE_MAX, idle_interval,
 };
 use crate::name::{BaseId, Name, Object, PartName};
 use crate::object::{self, Content, Sealed};
-use crate::options::RunArgs;
+use crate::trouble::Trouble;
 use crate::{log, time};
 
-pub(super) struct Keeper {
-    archiver: Arc<Archiver>,
-    options: clerk::Options,
-    /// The time between two checks that the newest base still exists.
-    check_interval: Duration,
+pub(super) struct Keeper<'a> {
+    archiver: &'a Archiver,
     base_interval: Duration,
     base_entries: u64,
+    /// The position from which a listing has the current base and the log after it, if it is known.
+    first_needed: Option<Index>,
+    /// The base that the last review has taken, with the number of gaps at that time.
+    unconfirmed: Option<(BaseId, u64)>,
+    prune_at: Instant,
     prune_trouble: Trouble,
 }
 
-impl Keeper {
-    pub(super) fn new(archiver: Arc<Archiver>, args: &RunArgs, options: clerk::Options) -> Keeper {
-        let by_default = args.keep.map_or(BASE_INTERVAL, |keep| keep.min(BASE_INTERVAL));
+impl<'a> Keeper<'a> {
+    pub(super) fn new(archiver: &'a Archiver, base_interval: Duration) -> Keeper<'a> {
         // Up to a tenth earlier, so that the second of two archivers finds the first one's base.
         let percent = 100 - getrandom::u32().unwrap_or(0) % 10;
         Keeper {
             archiver,
-            options,
-            check_interval: idle_interval(args.interval),
-            base_interval: args.base_interval.unwrap_or(by_default) * percent / 100,
+            base_interval: base_interval * percent / 100,
             base_entries: BASE_ENTRIES_MAX * u64::from(percent) / 100,
+            first_needed: None,
+            unconfirmed: None,
+            prune_at: Instant::now(),
             prune_trouble: Trouble::new("pruning works again"),
         }
     }
 
-    /// Periodically prunes the archive and takes a base if one is due, until the process ends.
-    pub(super) fn run(mut self) {
+    /// Periodically prunes and reviews the archive, until the process ends. `interval` is the time
+    /// between two uploads of the log.
+    pub(super) fn run(mut self, interval: Duration) {
         let mut trouble = Trouble::new("the archive has a current base");
         let mut retry_pause = RETRY_PAUSE;
         loop {
@@ -59,57 +62,88 @@ impl Keeper {
                 pause(POLL_INTERVAL / 10);
                 continue;
             }
+            self.prune_if_due();
+            let began = Instant::now();
             match self.review(&before) {
-                Ok(base) => {
+                Ok(Some(base)) => {
                     trouble.ended();
                     retry_pause = RETRY_PAUSE;
-                    self.wait_for_next_review(base, &before);
+                    let wait = (REVIEW_PAUSE_FACTOR * began.elapsed())
+                        .clamp(idle_interval(interval), REVIEW_PAUSE_MAX);
+                    self.wait_for_next_review(base, &before, wait);
                 }
+                Ok(None) => {}
                 Err(failure) => {
-                    self.archiver.state.lock().failure_count += 1;
                     trouble.failed(format_args!("cannot take or find a base: {failure}"));
                     pause(retry_pause);
                     retry_pause = (2 * retry_pause).min(BASE_RETRY_PAUSE_MAX);
+                    // A full target may have room for the base afterwards.
+                    self.prune_at = Instant::now();
                 }
             }
         }
     }
 
-    /// Lists the archive, prunes it, takes a base if one is due, and returns the newest usable
-    /// base. `before` is the archiver's state from before the listing.
-    fn review(&mut self, before: &State) -> Result<BaseId, Failure> {
-        let Archiver { cluster, target, encryption, keep, state, .. } =
-            &*Arc::clone(&self.archiver);
-        // An archive that is never pruned may have millions of objects.
-        let catalog = match keep {
-            Some(_) => target.catalog(*cluster)?,
-            None => target.recent_catalog(*cluster, encryption.tag)?,
-        };
-        target.remove_abandoned_uploads(*cluster);
-        // This comes first, because a full target may have room for the base afterwards.
-        match self.prune(&catalog) {
-            Ok(()) => self.prune_trouble.ended(),
-            Err(failure) => {
-                state.lock().failure_count += 1;
-                self.prune_trouble.failed(format_args!("cannot prune: {failure}"));
+    /// Lists the archive, and returns a current base from which the log leads to the present. If
+    /// there is none, it takes one and returns `None`, since only the next listing shows that it is
+    /// stored. `before` is the archiver's state from before the listing.
+    pub(super) fn review(&mut self, before: &State) -> Result<Option<BaseId>, Failure> {
+        let Archiver { target, state, .. } = self.archiver;
+        let own = self.list(before).inspect_err(|_| state.lock().has_base = false)?;
+        self.note_bases(&own, before);
+        let current = self.current_base(&own, before);
+        let unconfirmed = self.unconfirmed.take();
+        self.first_needed = current.map(|base| {
+            let spanning = own.log.iter().find(|object| base.position < object.name.last);
+            let first = spanning.map_or(base.position, |object| object.name.after);
+            first.min(base.position).min(before.needed_position)
+        });
+        drop(own);
+        if current.is_none() {
+            if unconfirmed.is_some_and(|(_, gap_count)| gap_count == before.gap_count) {
+                return Err(Exit::Target.with_message(format!(
+                    "{} does not list all objects that it has just accepted, or has made them \
+                     offline",
+                    target.shown
+                )));
             }
+            self.unconfirmed = Some((self.take_base()?, before.gap_count));
         }
-        let own = catalog.of_key(encryption.tag);
-        let newest = own.bases.iter().rfind(|base| before.needed_position <= own.reach(base));
-        let newest = newest.map(|base| base.id);
-        drop((own, catalog));
-        self.note_base(newest.is_some(), before);
-        if let Some(base) = newest.filter(|base| !self.is_outdated(*base)) {
-            return Ok(base);
-        }
-        let base = self.take_base()?;
-        self.note_base(true, before);
-        Ok(base)
+        Ok(current)
     }
 
-    fn note_base(&self, has_base: bool, before: &State) {
+    /// Returns the recent objects that can be read with this archiver's key. A short listing does
+    /// if it shows a current base.
+    fn list(&self, before: &State) -> Result<Catalog, Failure> {
+        let Archiver { cluster, target, encryption, .. } = self.archiver;
+        let own = |catalog: Catalog| catalog.readable().of_key(encryption.tag);
+        if let Some(first) = self.first_needed {
+            let short = own(target.catalog_from(*cluster, first)?);
+            if self.current_base(&short, before).is_some() {
+                return Ok(short);
+            }
+        }
+        target.recent_catalog(*cluster, encryption.tag).map(own)
+    }
+
+    fn current_base(&self, own: &Catalog, before: &State) -> Option<BaseId> {
+        let is_new = |base: &BaseId| self.unconfirmed.is_some_and(|(new, _)| new == *base);
+        usable_bases(own, before).rfind(|base| is_new(base) || !self.is_outdated(*base))
+    }
+
+    /// Updates what the metrics say of the archive.
+    fn note_bases(&self, own: &Catalog, before: &State) {
+        let has_base = usable_bases(own, before).next().is_some();
         let mut state = self.archiver.state.lock();
-        state.has_base = has_base && state.gap_count == before.gap_count;
+        let is_same_log = state.gap_count == before.gap_count;
+        if !has_base {
+            state.restorable_ms = Timeline::of(own).end_ms().unwrap_or(0);
+            if before.has_base && is_same_log {
+                state.loss_count += 1;
+                log("an object that the newest writes need is gone, or cannot be read any more");
+            }
+        }
+        state.has_base = has_base && is_same_log;
         state.update_restorable();
     }
 
@@ -119,39 +153,42 @@ impl Keeper {
             || time::millis(self.base_interval) <= time::now_ms().abs_diff(base.begun_ms)
     }
 
-    fn wait_for_next_review(&self, base: BaseId, before: &State) {
-        let Archiver { cluster, target, keep, state, .. } = &*self.archiver;
-        let shortest = keep.map_or(self.base_interval, |keep| keep.min(self.base_interval));
-        let due = Instant::now() + (shortest / 2).min(REVIEW_INTERVAL_MAX);
-        let mut checked = Instant::now();
+    fn wait_for_next_review(&self, base: BaseId, before: &State, wait: Duration) {
+        let due = self.prune_at.min(Instant::now() + wait);
         loop {
             pause(POLL_INTERVAL);
-            let has_gap = state.lock().gap_count != before.gap_count;
+            let has_gap = self.archiver.state.lock().gap_count != before.gap_count;
             if has_gap || due <= Instant::now() || self.is_outdated(base) {
                 return;
-            }
-            if self.check_interval <= checked.elapsed() {
-                checked = Instant::now();
-                // If the target fails, the uploader says so.
-                if target.has_base(*cluster, base).is_ok_and(|has_base| !has_base) {
-                    log(format_args!("the base at position {} is gone", base.position.0));
-                    return;
-                }
             }
         }
     }
 
+    fn prune_if_due(&mut self) {
+        if Instant::now() < self.prune_at {
+            return;
+        }
+        let Archiver { cluster, target, keep, .. } = self.archiver;
+        target.remove_abandoned_uploads(*cluster);
+        match self.prune() {
+            Ok(()) => self.prune_trouble.ended(),
+            Err(failure) => self.prune_trouble.failed(format_args!("cannot prune: {failure}")),
+        }
+        let shortest = keep.map_or(self.base_interval, |keep| keep.min(self.base_interval));
+        self.prune_at = Instant::now() + (shortest / 2).min(PRUNE_INTERVAL_MAX);
+    }
+
     /// Deletes the objects that are not needed to restore any moment within the retention period
     /// (`--keep`). Does nothing without that option, or before the clocks have agreed on a time.
-    fn prune(&self, catalog: &Catalog) -> Result<(), Failure> {
-        let Archiver { cluster, target, encryption, keep, state, .. } = &*self.archiver;
+    fn prune(&self) -> Result<(), Failure> {
+        let Archiver { cluster, target, encryption, keep, state, .. } = self.archiver;
         let Some((keep, clock)) = keep.zip(state.lock().clock) else { return Ok(()) };
+        let catalog = target.catalog(*cluster)?;
         let now_ms = clock.wall_ms(Instant::now());
         let cutoff_ms = now_ms.saturating_sub(time::millis(keep));
-        let Pruning { first, then } = Pruning::plan(catalog, encryption.tag, cutoff_ms, now_ms);
-        let count = first.len() + then.len();
-        target.delete(*cluster, first)?;
-        target.delete(*cluster, then)?;
+        let pruning = Pruning::plan(&catalog, encryption.tag, cutoff_ms, now_ms);
+        let count = pruning.objects().count();
+        target.prune(*cluster, pruning)?;
         if count > 0 {
             log(format_args!("pruned {count} objects from before {}", time::shown(cutoff_ms)));
         }
@@ -179,8 +216,8 @@ impl Keeper {
     /// Reads a base from the cluster and uploads it part by part. Each part is added to `parts`
     /// before its upload, so that the caller can clean up after a failure.
     fn upload_base(&self, parts: &mut Vec<Object>) -> Result<BaseId, Failure> {
-        let Archiver { cluster, encryption, addresses, .. } = &*self.archiver;
-        let driver = new_driver(&addresses.lock(), &self.options)?;
+        let Archiver { cluster, encryption, .. } = self.archiver;
+        let driver = self.archiver.driver()?;
         let begun_ms = time::now_ms();
         let mut reader = BaseReader::begin(driver, cluster.id, begun_ms)?;
         let base = BaseId { position: reader.position, begun_ms, key: encryption.tag };
@@ -198,7 +235,7 @@ impl Keeper {
     /// Uploads one part of a base on another thread. Meanwhile it lets `reader` read ahead, so that
     /// the node does not end the transfer as idle.
     fn upload_part(&self, part: Sealed, reader: &mut BaseReader) -> Result<(), Failure> {
-        let Archiver { cluster, target, .. } = &*self.archiver;
+        let Archiver { cluster, target, .. } = self.archiver;
         let (sender, receiver) = mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(move || sender.send(target.put(*cluster, part.object, &part.bytes.into())));
@@ -210,6 +247,11 @@ impl Keeper {
             }
         })
     }
+}
+
+/// Returns the bases from which the log leads to all that was uploaded `before`, oldest first.
+fn usable_bases(own: &Catalog, before: &State) -> impl DoubleEndedIterator<Item = BaseId> {
+    own.bases.iter().filter(|base| before.needed_position <= own.reach(base)).map(|base| base.id)
 }
 
 fn is_last_part(object: &Object) -> bool {

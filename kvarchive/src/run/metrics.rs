@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use super::State;
 use crate::failure::{Exit, Failure};
 use crate::limits::RETRY_PAUSE;
+use crate::trouble;
 
 /// The number of connections that are served at once. Further ones wait.
 const CONNECTIONS_MAX: usize = 16;
@@ -82,9 +83,19 @@ fn encode(state: &State) -> String {
         ConstCounter::new(state.gap_count),
     );
     registry.register(
+        "losses",
+        "The times that an object which the newest writes need was gone or unreadable",
+        ConstCounter::new(state.loss_count),
+    );
+    registry.register(
         "failures",
-        "The failed attempts to upload, to take a base, or to prune",
-        ConstCounter::new(state.failure_count),
+        "The failed attempts of any kind",
+        ConstCounter::new(trouble::failure_count()),
+    );
+    registry.register(
+        "failing",
+        "The number of kinds of failure that last at present",
+        ConstGauge::new(trouble::lasting_count().cast_signed()),
     );
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).expect("a string takes it");
@@ -104,7 +115,7 @@ mod tests {
 
     #[test]
     fn every_metric_is_documented_and_every_metric_of_the_alerts_exists() {
-        let text = encode(&State::default());
+        let text = encode(&State::default()) + &crate::commands::verify::metrics(0);
         let served: BTreeSet<&str> =
             text.lines().filter(|line| !line.starts_with('#')).flat_map(names).collect();
         assert_eq!(names(include_str!("../../../docs/operate/monitoring.md")), served);

@@ -69,14 +69,16 @@ impl Archive {
     }
 
     /// Returns a command that runs `program` in the working directory, with `self.variables` set
-    /// and without this process's `AWS_` variables.
+    /// and without this process's settings for clouds. It does not look for a machine's role.
     pub(crate) fn program(&self, program: impl AsRef<Path>) -> Command {
         let mut command = programs::command(program.as_ref());
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("AWS_") {
+            let is_of = |prefix: &&str| name.to_string_lossy().starts_with(prefix);
+            if ["AWS_", "AZURE_", "GOOGLE_"].iter().any(is_of) {
                 command.env_remove(name);
             }
         }
+        command.env("HOME", self.dir.path()).env("AWS_EC2_METADATA_DISABLED", "true");
         command.current_dir(&self.dir).envs(self.variables.clone());
         command
     }
@@ -196,7 +198,16 @@ impl Archive {
     /// Returns the `kvarchive run` command that archives `cluster`, encrypted if `recipient` is
     /// set.
     pub(crate) fn run_command(&self, cluster: &Cluster, args: &str) -> Command {
-        let mut command = self.command("run", args);
+        self.archiver_command("run", cluster, args)
+    }
+
+    /// Runs `kvarchive save` for `cluster`.
+    pub(crate) fn save(&self, cluster: &Cluster) -> CommandOutput {
+        CommandOutput::run(self.archiver_command("save", cluster, ""), b"")
+    }
+
+    fn archiver_command(&self, verb: &str, cluster: &Cluster, args: &str) -> Command {
+        let mut command = self.command(verb, args);
         command.args(["--endpoints", &cluster.endpoints()]);
         match &self.recipient {
             Some(recipient) => command.args(["--recipient", recipient]),

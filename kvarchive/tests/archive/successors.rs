@@ -52,6 +52,7 @@ fn check_successor(replace: impl Fn(&Cluster, &Archive)) {
     let end = shown(time_ms(&old["restorable"][0]["to"]).unwrap());
     writer.expect_all(&archive.extract(&format!("--at {end}")).unwrap());
     archive.read("verify", "").expect_code(0);
+    archive.without_key("status", "").expect_code(0).expect_stdout(&["replaced by"]);
 
     // A healthy successor does not hide that nothing is left of its predecessor.
     let old_folder = PathBuf::from(&archive.target).join(old["cluster"].as_str().unwrap());

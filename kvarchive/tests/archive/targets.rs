@@ -19,7 +19,7 @@ const MIB: f64 = (1 << 20) as f64;
 #[test]
 fn a_mistyped_url_is_not_taken_for_a_directory() {
     let mut archive = Archive::unencrypted();
-    for url in ["s3:/backups/prod", "gs://backups/prod"] {
+    for url in ["s3:/backups/prod", "ftp://backups/prod"] {
         archive.target = url.to_owned();
         let archiver = Archiver::spawn(archive.command("run", "--unencrypted"));
         archiver.expect_exit(2, "expected s3://BUCKET/FOLDER");

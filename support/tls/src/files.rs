@@ -14,10 +14,11 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection,
+    ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection,
     SupportedProtocolVersion,
 };
 
+use crate::certificate::Certificate;
 use crate::localhost::OrLocalhost;
 use crate::pem::{self, FileError, Trust};
 use crate::refusal::Refusal;
@@ -115,6 +116,18 @@ pub fn foreign_config(
     let chains = or_localhost(&server_verifier(ca, &trust, Arc::new(checking))?);
     let verifier = Arc::new(OrTrusted { chains, trusted: trust.certificates });
     Ok(client_config(verifier, own.as_ref(), &[&TLS13, &TLS12]))
+}
+
+/// Returns a rustls configuration for a client of a web service, such as S3, or `None` if none of
+/// the `trusted` certificates can be used. A server needs one of them as its CA, or as its own.
+#[doc(hidden)]
+pub fn web_config(mut trusted: Vec<CertificateDer<'static>>) -> Option<ClientConfig> {
+    trusted.retain(|der| Certificate::parse(der).is_some());
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted.iter().cloned());
+    let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider());
+    let verifier = Arc::new(OrTrusted { chains: chains.build().ok()?, trusted });
+    Some(client_config(verifier, None, &[&TLS13, &TLS12]))
 }
 
 fn server_verifier(

@@ -32,7 +32,7 @@ mod tests;
 pub use certificate::{Certificate, NODE_UNIT};
 pub use files::{
     Client, Files, Node, Versions, expiry_warning, exposed_key, foreign_config,
-    signature_algorithms,
+    signature_algorithms, web_config,
 };
 pub use lookup::{listenable, look_up, look_up_all};
 pub use pem::{FileError, Revocations, certificates};

@@ -184,6 +184,10 @@ fn the_archive_service_cannot_read_the_decryption_key_and_fails_on_bad_settings(
     let machine = Machine::with_services();
     follow(&machine, "Start the archive");
     follow(&machine, "Watch the archive");
+    machine.run(
+        "runuser -u nobody -- grep -x 'kvarchive_verify_exit_code 0' \
+         /var/lib/kvarchive-verify/kvarchive.prom",
+    );
     // This check holds its copy of the key until it is told to report a gap.
     machine.run(
         "cd /etc/systemd/system; mkdir kvarchive-verify.service.d

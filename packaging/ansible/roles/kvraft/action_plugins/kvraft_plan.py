@@ -127,7 +127,7 @@ def archive_mistakes(host, wanted):
         return
     if "/usr/bin/kvarchive" not in want["package"]["files"]:
         yield f"{host} cannot run an archiver, because {want['package']['path']} is too old."
-    if not re.fullmatch(r"(s3://|/).+", str(want["archive_target"])):
+    if not re.fullmatch(r"((s3|az|gs)://|/).+", str(want["archive_target"])):
         yield f"{host}: set kvraft_archive_target to s3://BUCKET/FOLDER, or to an absolute path."
     environment = want["archive_environment"]
     if not isinstance(environment, dict):

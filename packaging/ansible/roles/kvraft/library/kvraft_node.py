@@ -715,7 +715,7 @@ def main():
     )
     # The programs must see neither the variables nor the settings of whoever has logged in.
     for variable in list(os.environ):
-        if variable.startswith(("KVCLI_", "KVNODE_", "KVARCHIVE_", "AWS_")):
+        if variable.startswith(("KVCLI_", "KVNODE_", "KVARCHIVE_", "AWS_", "AZURE_", "GOOGLE_")):
             del os.environ[variable]
     os.environ["KVCLI_CONFIG"] = "/dev/null"
     os.environ["LC_ALL"] = "C"
