@@ -232,7 +232,7 @@ fn ensure_all_found(keys: &[OsString], exists: impl Fn(&[u8]) -> bool) -> Result
 fn status(settings: &Settings) -> Result<(), Failure> {
     let overview = clerk(settings)?.health().map_err(request_failure)?;
     if overview.refusal().is_none() || matches!(settings.mode, Mode::Json | Mode::Jsonl) {
-        say(|out| output::overview(out, settings.mode, Terminal::now(), &overview))?;
+        say(|out| output::status::overview(out, settings.mode, Terminal::now(), &overview))?;
     }
     match overview.verdict {
         Verdict::Healthy => Ok(()),
@@ -259,7 +259,7 @@ fn wait(all: bool, settings: &Settings) -> Result<(), Failure> {
                 .is_some_and(|member| member.role == MemberRole::Joining || row.problem.is_some())
         };
         if !all || overview.verdict <= Verdict::Degraded && !overview.rows.iter().any(is_missing) {
-            return say(|out| output::ready(out, settings.mode, &overview));
+            return say(|out| output::status::ready(out, settings.mode, &overview));
         }
         let endpoints = overview.tried();
         if interrupts.take_pending() {
@@ -309,7 +309,7 @@ fn bench(args: &BenchArgs, settings: &Settings) -> Result<(), Failure> {
         }
     };
     let mode = if args.json { Mode::Json } else { settings.mode };
-    say(|out| output::bench(out, mode, args, &report))?;
+    say(|out| output::bench::report(out, mode, args, &report))?;
     // Scripts expect an error in JSON to be the only document on standard error.
     if report.first_error.is_none() || !matches!(mode, Mode::Json | Mode::Jsonl) {
         output::warn_if_unoptimised(mode);

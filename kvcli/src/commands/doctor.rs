@@ -19,7 +19,8 @@ use crate::command_line::settings::{Settings, clerk};
 use crate::commands::members::{service, start_line};
 use crate::demo::Advice;
 use crate::failure::{Failure, request_failure};
-use crate::output::{document, election_timeouts, members_that_avoid_leading, say, size};
+use crate::output::status::{election_timeouts, members_that_avoid_leading};
+use crate::output::{document, say, size};
 
 /// The time between the two readings from which the rate of a node's clock is computed.
 const CLOCKS_COMPARED_FOR: Duration = Duration::from_secs(2);
@@ -461,7 +462,7 @@ mod tests {
     use wire::RoleName;
 
     use super::*;
-    use crate::output::tests::{seen, status};
+    use crate::output::status::tests::{seen, status};
 
     type Change = fn(&mut NodeStatus);
 

@@ -87,7 +87,7 @@ pub(crate) fn transfer(to: Option<String>, settings: &Settings) -> Result<(), Fa
     let leader = client::run(&mut clerk, requests::transfer_leader(to), settings)?;
     let overview = clerk.overview().map_err(request_failure)?;
     let leader = overview.name_of(leader);
-    if overview.rows.iter().any(|row| row.name() == leader && output::avoids_leading(row)) {
+    if overview.rows.iter().any(|row| row.name() == leader && output::status::avoids_leading(row)) {
         let warning =
             "it has --avoid-leading, and hands over as soon as an ordinary voter can lead";
         output::warn(settings.mode, warning);

@@ -52,7 +52,7 @@ pub(crate) fn run(clerk: &mut ClerkGuard, settings: &Settings) -> Result<(), Fai
 
 fn frame(overview: &Overview, mode: Mode, terminal: Terminal) -> io::Result<Vec<u8>> {
     let mut frame = Vec::new();
-    output::overview(&mut frame, mode, terminal, overview)?;
+    output::status::overview(&mut frame, mode, terminal, overview)?;
     if mode == Mode::Table && overview.verdict == Verdict::Unreachable {
         // Other commands print these reasons with their error.
         for tried in overview.tried() {

@@ -252,8 +252,8 @@ impl<'a> Node<'a> {
             level: status.map(|status| status.level.level),
             disk_free_bytes: status.and_then(|status| status.setup.disk_free_bytes),
             certificate_until_s: status.and_then(|status| status.setup.certificate_until_s),
-            election_timeout_ms: super::election_timeout_ms(row),
-            avoids_leading: super::avoids_leading(row),
+            election_timeout_ms: super::status::election_timeout_ms(row),
+            avoids_leading: super::status::avoids_leading(row),
         }
     }
 }
