@@ -41,6 +41,9 @@ pub(crate) fn idle_interval(interval: Duration) -> Duration {
     (15 * interval).min(Duration::from_secs(60))
 }
 
+/// The time that the entries of one log object span at most, unless its archiver was behind.
+pub(crate) const LOG_OBJECT_TIME_MAX: Duration = Duration::from_secs(300);
+
 /// The default time between two bases.
 pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
@@ -71,6 +74,10 @@ pub(crate) const UPLOAD_RATES: RangeInclusive<u64> = 12_500..=1_000_000;
 
 /// The maximum size of a bucket's response, in bytes. A page of a listing has about 1 MiB at most.
 pub(crate) const RESPONSE_LEN_MAX: u64 = OBJECT_LEN_MAX;
+
+/// The maximum size of all pages that list the files and folders directly in one folder, in bytes.
+/// They name some 100,000.
+pub(crate) const FOLDER_LISTING_LEN_MAX: u64 = 32 << 20;
 
 /// The memory that a listed object takes in a catalog and in what is derived from it, in bytes.
 pub(crate) const LISTED_OBJECT_BYTES: u64 = 256;

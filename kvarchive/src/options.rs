@@ -129,7 +129,9 @@ pub(crate) struct KeyFiles {
     pub(crate) key_file: Vec<PathBuf>,
 }
 
+// Only these commands read the variable. An outdated one must not choose what is restored.
 #[derive(Args, Debug)]
+#[command(mut_arg("cluster", |option| option.env("KVARCHIVE_CLUSTER")))]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) source: Source,

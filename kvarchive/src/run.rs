@@ -129,15 +129,15 @@ pub(crate) fn save(args: &ArchiverArgs) -> Result<(), Failure> {
     let (queue, queued) = mpsc::channel();
     let mut follower = Follower::new(&archiver, queue, start, POLL_INTERVAL)?;
     let mut keeper = Keeper::new(&archiver, BASE_INTERVAL);
-    // A new base is ahead of the saved log, and only a listing shows that both are stored.
-    let state = loop {
-        follower
-            .catch_up(|| queued.try_iter().try_for_each(|it| uploader::upload(&archiver, &it)))?;
-        let state = *archiver.state.lock();
-        if keeper.review(&state)?.is_some() {
-            break state;
-        }
-    };
+    let upload = || queued.try_iter().try_for_each(|it| uploader::upload(&archiver, &it));
+    follower.catch_up(upload)?;
+    let state = *archiver.state.lock();
+    // Only a second listing shows that a new base is stored.
+    while keeper.review(&state)?.is_none() {
+        // The log that leads to the base gives it a time. One beyond a gap would need another base.
+        let has_gap = || archiver.state.lock().gap_count != state.gap_count;
+        follower.catch_up(|| if has_gap() { Ok(()) } else { upload() })?;
+    }
     let position = state.read_position.0;
     writeln!(io::stdout(), "cluster {}: saved up to position {position}", archiver.cluster)?;
     if state.gap_count > 0 {

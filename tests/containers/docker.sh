@@ -69,8 +69,9 @@ back_up_and_restore() {
     prints 'n1?n2?n3' docker compose ps --services
 }
 
+# A request that fails is logged at once, and then repeated for minutes.
 open_bucket() {
-    docker compose exec --env AWS_ENDPOINT_URL=https://127.0.0.1:1 --env AWS_SKIP_SIGNATURE=true \
+    timeout --foreground 20 docker compose exec --env AWS_ENDPOINT_URL=https://127.0.0.1:1 --env AWS_SKIP_SIGNATURE=true \
         "$@" archive kvarchive status s3://bucket
 }
 

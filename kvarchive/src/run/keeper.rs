@@ -37,11 +37,11 @@ pub(super) struct Keeper<'a> {
 impl<'a> Keeper<'a> {
     pub(super) fn new(archiver: &'a Archiver, base_interval: Duration) -> Keeper<'a> {
         // Up to a tenth earlier, so that the second of two archivers finds the first one's base.
-        let percent = 100 - getrandom::u32().unwrap_or(0) % 10;
+        let permille = 1000 - getrandom::u32().unwrap_or(0) % 100;
         Keeper {
             archiver,
-            base_interval: base_interval * percent / 100,
-            base_entries: BASE_ENTRIES_MAX * u64::from(percent) / 100,
+            base_interval: base_interval * permille / 1000,
+            base_entries: BASE_ENTRIES_MAX * u64::from(permille) / 1000,
             first_needed: None,
             unconfirmed: None,
             prune_at: Instant::now(),

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use async_trait::async_trait;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
@@ -28,7 +28,7 @@ use tokio::sync::Mutex;
 
 use super::explain::with_causes;
 use super::transport::{self, ColdFiles, Transport};
-use crate::limits::{BUCKET_RETRY_TIME, BUCKET_TIMEOUT};
+use crate::limits::{BUCKET_PAUSE_MAX, BUCKET_RETRY_TIME, BUCKET_TIMEOUT, RETRY_PAUSE};
 
 /// The time for which credentials must still be valid when a request is signed with them.
 const VALIDITY_MIN: Duration = BUCKET_RETRY_TIME.saturating_add(BUCKET_TIMEOUT);
@@ -101,6 +101,25 @@ struct CachedCredentials {
     cached: Mutex<Option<Credentials>>,
 }
 
+impl CachedCredentials {
+    /// Returns new credentials, or else the `old` ones while they last. A source that has worked
+    /// before gets as much time as a bucket.
+    async fn renew(&self, old: &Credentials) -> Result<Credentials, CredentialsError> {
+        let began = Instant::now();
+        loop {
+            match self.source.provide_credentials().await {
+                Err(_) if Some(SystemTime::now() + BUCKET_TIMEOUT) < old.expiry() => {
+                    return Ok(old.clone());
+                }
+                Err(_) if began.elapsed() < BUCKET_RETRY_TIME => {
+                    tokio::time::sleep(began.elapsed().clamp(RETRY_PAUSE, BUCKET_PAUSE_MAX)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
 #[async_trait]
 impl CredentialProvider for CachedCredentials {
     type Credential = AwsCredential;
@@ -110,7 +129,11 @@ impl CredentialProvider for CachedCredentials {
         let needed_until = SystemTime::now() + VALIDITY_MIN;
         let credentials = match &*cached {
             Some(old) if old.expiry().is_none_or(|expiry| needed_until < expiry) => old,
-            _ => cached.insert(self.source.provide_credentials().await.map_err(explain)?),
+            Some(old) => {
+                let renewed = self.renew(old).await.map_err(explain)?;
+                cached.insert(renewed)
+            }
+            None => cached.insert(self.source.provide_credentials().await.map_err(explain)?),
         };
         Ok(Arc::new(AwsCredential {
             key_id: credentials.access_key_id().to_owned(),

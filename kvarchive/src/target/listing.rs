@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use bytesize::ByteSize;
 use futures_util::StreamExt as _;
-use itertools::Itertools as _;
 use raft::Index;
 
 use super::explain::Doing;
 use super::{ROLLED_BACK_FILE, Target};
-use crate::catalog::Catalog;
+use crate::catalog::{Base, Catalog};
 use crate::failure::{Exit, Failure};
-use crate::limits::{LISTED_OBJECT_BYTES, LISTING_MEMORY_PARTS};
+use crate::limits::{LISTED_OBJECT_BYTES, LISTING_MEMORY_PARTS, LOG_OBJECT_TIME_MAX};
 use crate::name::{Cluster, KeyTag, Listed, Object};
+use crate::time::millis;
 
 /// The memory that the listing of one cluster may take.
 #[derive(Clone, Copy)]
@@ -82,15 +82,21 @@ impl Target {
     /// Returns a catalog with all bases of `cluster`, but only the recent log objects, to save
     /// time.
     ///
-    /// The log is listed from the second newest position that has a base encrypted for `key`,
-    /// because the log object that spans the newest base begins before it. The whole log is listed
-    /// if there is no such position, or if no log object begins at or after it.
+    /// The log object that spans the newest base for `key` begins before it. So the log is listed
+    /// from an earlier base, which is older by `LOG_OBJECT_TIME_MAX`. The whole log is listed if
+    /// there is no such base, or if no log object begins at or after it.
     pub(crate) fn recent_catalog(&self, cluster: Cluster, key: KeyTag) -> Result<Catalog, Failure> {
         let mut listing = Listing::new(cluster);
         self.list("base", Index(0), &mut listing)?;
-        let own = listing.clone().into_catalog().of_key(key);
-        let positions = own.bases.iter().rev().map(|base| base.id.position);
-        let first = positions.dedup().nth(1).unwrap_or_default();
+        let bases = listing.clone().into_catalog().bases;
+        let newest = bases.iter().rfind(|base| base.id.key == key).or(bases.last());
+        let is_well_before = |base: &&Base| {
+            newest.is_some_and(|newest| {
+                base.id.position < newest.id.position
+                    && base.id.begun_ms + millis(LOG_OBJECT_TIME_MAX) <= newest.id.begun_ms
+            })
+        };
+        let first = bases.iter().rfind(is_well_before).map_or(Index(0), |base| base.id.position);
         let part_count = listing.listed.len();
         self.list("log", first, &mut listing)?;
         if listing.listed.len() == part_count && first != Index(0) {
@@ -140,7 +146,7 @@ mod tests {
     use crate::catalog::tests::{CLUSTER, KEY, base, log};
 
     #[test]
-    fn a_recent_catalog_lists_the_log_from_the_second_newest_base_on_or_else_the_whole_log() {
+    fn a_recent_catalog_lists_the_log_from_a_base_well_before_the_newest_or_else_the_whole_log() {
         let dir = tempfile::tempdir().unwrap();
         let Ok(target) = Target::open(dir.path().to_str().unwrap()) else { panic!("no target") };
         let recent_log = |new_objects: &[Object]| {
@@ -151,10 +157,13 @@ mod tests {
             Vec::from_iter(catalog.log.iter().map(|object| object.name.after.0))
         };
         assert_eq!(recent_log(&[base(5, 5), log(0, 10, 10), log(10, 20, 20)]), [0, 10]);
-        assert_eq!(recent_log(&[base(15, 15)]), [10]);
+        assert_eq!(recent_log(&[base(15, 1500)]), [10]);
+        // Two archivers have taken their bases within one log object.
+        assert_eq!(recent_log(&[base(16, 1501)]), [10]);
+        assert_eq!(recent_log(&[log(20, 21, 21), base(17, 1502)]), [10, 20]);
         // The end of the log is needed even if it lies before both of the newest bases.
-        assert_eq!(recent_log(&[base(25, 25)]), [0, 10]);
-        assert_eq!(recent_log(&[log(20, 30, 30)]), [20]);
+        assert_eq!(recent_log(&[base(25, 2500), base(26, 3500)]), [0, 10, 20]);
+        assert_eq!(recent_log(&[log(25, 30, 30)]), [25]);
     }
 
     #[test]

@@ -20,7 +20,9 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::explain::{element, with_causes};
-use crate::limits::{BUCKET_PAUSE_MAX, BUCKET_TIMEOUT, RESPONSE_LEN_MAX, UPLOAD_RATES};
+use crate::limits::{
+    BUCKET_PAUSE_MAX, BUCKET_TIMEOUT, FOLDER_LISTING_LEN_MAX, RESPONSE_LEN_MAX, UPLOAD_RATES,
+};
 use crate::time::millis;
 use crate::trouble::Trouble;
 
@@ -70,6 +72,8 @@ pub(super) struct Transport {
     /// The bytes per second that an upload is expected to reach. A bucket sends nothing until it
     /// has all of an upload, so a dead connection looks like a slow link.
     upload_rate: Arc<Mutex<u64>>,
+    /// The length of the pages so far of the listing of one folder. `object_store` keeps them all.
+    folder_len: Arc<Mutex<u64>>,
     trouble: Arc<Mutex<Trouble>>,
 }
 
@@ -86,12 +90,13 @@ impl Transport {
             client,
             cold_files,
             upload_rate: Arc::new(Mutex::new(*UPLOAD_RATES.end())),
+            folder_len: Arc::default(),
             trouble: Arc::new(Mutex::new(Trouble::new("the bucket answers again"))),
         }
     }
 
     async fn attempt(&self, request: HttpRequest) -> Result<Response<Vec<u8>>, Failed> {
-        let is_listing = request.uri().query().is_some_and(|query| query.contains("list"));
+        let query = request.uri().query().unwrap_or_default().to_owned();
         let (head, mut body) = self.send(request).await?.into_parts();
         let mut bytes = Vec::new();
         while let Some(frame) = timeout(BUCKET_TIMEOUT, body.frame()).await.map_err(|_| silent())? {
@@ -102,7 +107,17 @@ impl Transport {
         }
         let text = || str::from_utf8(&bytes).unwrap_or_default();
         match (head.status, head.headers.get("x-amz-bucket-region")) {
-            (StatusCode::OK, _) if is_listing => self.cold_files.note(text()),
+            (StatusCode::OK, _) if query.contains("delimiter=") => {
+                let is_continued =
+                    query.contains("continuation-token=") || query.contains("marker=");
+                let mut folder_len = self.folder_len.lock();
+                *folder_len = bytes.len() as u64 + if is_continued { *folder_len } else { 0 };
+                if FOLDER_LISTING_LEN_MAX < *folder_len {
+                    let why = "it has too many other files: give the archive a folder of its own";
+                    return Err(Failed::ForGood(why.to_owned()));
+                }
+            }
+            (StatusCode::OK, _) if query.contains("list") => self.cold_files.note(text()),
             (StatusCode::MOVED_PERMANENTLY, Some(region)) => {
                 let region = String::from_utf8_lossy(region.as_bytes());
                 return Err(Failed::ForGood(format!("it is elsewhere: set AWS_REGION={region}")));

@@ -206,7 +206,8 @@ impl Archive {
         CommandOutput::run(self.archiver_command("save", cluster, ""), b"")
     }
 
-    fn archiver_command(&self, verb: &str, cluster: &Cluster, args: &str) -> Command {
+    /// Returns the command `kvarchive run` or `save`, with the options for `cluster` and the key.
+    pub(crate) fn archiver_command(&self, verb: &str, cluster: &Cluster, args: &str) -> Command {
         let mut command = self.command(verb, args);
         command.args(["--endpoints", &cluster.endpoints()]);
         match &self.recipient {

@@ -62,6 +62,8 @@ pub(crate) enum Fault {
     CutResponse,
     /// The request is not executed, but answered as if it were.
     Lie,
+    /// The response is a long page of a listing, which promises another.
+    EndlessListing,
 }
 
 impl MockBucket {
@@ -120,6 +122,15 @@ fn serve(mut socket: &TcpStream, content: &Mutex<Content>) -> io::Result<()> {
     let response = match fault {
         Some(Fault::Error(status, code)) => error(status, code),
         Some(Fault::Silence | Fault::Lie) => response(200, "", b""),
+        Some(Fault::EndlessListing) => {
+            let files = file_entry(&"f".repeat(1000), 1, false, false).repeat(1000);
+            let next = "<NextContinuationToken>more</NextContinuationToken>";
+            response(
+                200,
+                "",
+                format!("<ListBucketResult>{files}{next}</ListBucketResult>").as_bytes(),
+            )
+        }
         _ => content.execute(&request, body),
     };
     drop(content);

@@ -5,7 +5,7 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, wait_until};
 
 use crate::archive::{Archive, Archiver};
-use crate::mock_bucket::{Fault, Kind, MockBucket};
+use crate::mock_bucket::{Fault, Kind, MockBucket, Request};
 use crate::writer::Writer;
 
 #[test]
@@ -64,4 +64,22 @@ fn a_signal_stops_an_archiver_that_waits_for_its_target() {
         archiver.signal(Signal::SIGTERM);
         archiver.expect_exit(code, words);
     }
+}
+
+#[test]
+fn save_ends_with_one_base_even_if_the_nodes_drop_their_log_during_its_upload() {
+    let cluster = Cluster::start(1);
+    let mut writer = Writer::new(&cluster);
+    let bucket = MockBucket::start();
+    let archive = bucket.archive();
+    let position = writer.write();
+    let is_part = |request: &Request| request.kind == Kind::Put && request.key.contains("/base/");
+    bucket.fail(move |request| is_part(request).then_some(Fault::Error(503, "SlowDown")));
+    let saving = Archiver::spawn(archive.archiver_command("save", &cluster, ""));
+    wait_until("it uploads", WAIT_MAX, || bucket.content().requests.iter().any(is_part));
+    crate::gaps::write_until_dropped(&cluster, &writer, position + 2, |_| {});
+    bucket.heal();
+    saving.expect_exit(0, "saved a base");
+    assert_eq!(bucket.keys("base").len(), 1);
+    writer.expect_all(&archive.extract("").unwrap());
 }

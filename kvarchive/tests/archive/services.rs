@@ -199,3 +199,26 @@ fn an_archive_at_azure_or_google_is_written_listed_and_read() {
         archive.without_key("status", "").expect_code(1).expect_output(&["offline storage class"]);
     }
 }
+
+#[test]
+fn an_endless_listing_of_the_targets_folder_is_refused() {
+    let bucket = MockBucket::start();
+    bucket.fail(|_| Some(Fault::EndlessListing));
+    let ran = bucket.archive().without_key("status", "");
+    ran.expect_code(3).expect_output(&["too many other files"]);
+}
+
+#[test]
+fn credentials_that_have_expired_are_fetched_again_even_if_that_fails_once() {
+    let bucket = MockBucket::start();
+    let mut archive = bucket.archive();
+    archive.save(&Cluster::start(1)).expect_code(0);
+    let script = r#"echo >> calls; test $(wc -l < calls) != 2 && echo '{"Version": 1,
+        "AccessKeyId": "a", "SecretAccessKey": "s", "Expiration": "2020-01-01T00:00:00Z"}'"#;
+    std::fs::write(archive.path("fetch"), script).unwrap();
+    std::fs::write(archive.path("config"), "[default]\ncredential_process = sh fetch\n").unwrap();
+    archive.variables =
+        vec![("AWS_CONFIG_FILE", "config".to_owned()), ("AWS_ENDPOINT_URL", bucket.url.clone())];
+    archive.without_key("status", "").expect_code(0);
+    assert!(std::fs::read(archive.path("calls")).unwrap().len() > 2);
+}

@@ -104,6 +104,9 @@ fn a_cluster_that_is_still_saved_does_not_hide_another_that_is_not() {
         let ran = archive.without_key("status", "--max-age 3s");
         ran.code == 1 && ran.stderr.contains(&complaint)
     });
+    let living = archive.wait_until_current()["cluster"].as_str().unwrap().to_owned();
+    let chosen = archive.shell(&format!("KVARCHIVE_CLUSTER={living} kvarchive status $target"));
+    assert!(!chosen.expect_code(0).to_string().contains(&name));
 }
 
 #[test]

@@ -320,6 +320,8 @@ class Node:
         if pid == 0:
             return "it does not run"
         command = [KVARCHIVE, "status", environment["KVARCHIVE_TARGET"]]
+        # Other clusters may share the target.
+        command += ["--cluster", read_identity(self.data_dir)["cluster_id"]]
         code, _, error = self.module.run_command(
             command, environ_update=environment, expand_user_and_vars=False
         )
