@@ -123,6 +123,26 @@ fn a_node_with_a_stalled_disk_neither_stands_nor_grants_a_pre_vote() {
 }
 
 #[test]
+fn a_follower_that_has_only_just_returned_does_not_depose_a_stalled_leader() {
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.propose(1).expect("it leads");
+    cluster.turn(1);
+    let term = cluster.raft(1).term();
+    cluster.step(1, 2, accepted(term.0, cluster.raft(1).log().last_index().0));
+    cluster.input(1, |raft| raft.set_disk_stalled(true));
+    for follower in std::iter::repeat_n(2, 300).chain([3]) {
+        cluster.step(
+            1,
+            follower,
+            Message::HeartbeatReply { term, read_tag: None, disk_full: false },
+        );
+        cluster.tick(1, 1);
+    }
+    assert!(cluster.raft(1).is_leader());
+}
+
+#[test]
 fn a_followers_timeout_grows_with_a_slow_majority_but_not_with_only_a_slow_leader() {
     let waits = |majority, leader| {
         ticks_with_leader(&mut follower(3), |raft| {
