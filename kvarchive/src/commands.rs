@@ -4,13 +4,14 @@ pub(crate) mod changes; // `kvarchive changes`
 mod clock_jumps; // refuses times from before a jump of all clocks
 pub(crate) mod extract; // `kvarchive extract`
 pub(crate) mod prune; // `kvarchive prune`
+pub(crate) mod span; // what `kvcli revert --archive` undoes
 pub(crate) mod status; // `kvarchive status`
 pub(crate) mod verify; // `kvarchive verify`
 
 use itertools::Itertools as _;
 
 use crate::catalog::Catalog;
-use crate::catalog::timeline::Timeline;
+use crate::catalog::timeline::{Goal, Timeline};
 use crate::failure::{Exit, Failure};
 use crate::options::{Moment, Source};
 use crate::replayer::Reader;
@@ -84,6 +85,39 @@ fn several_clusters<'a>(catalogs: impl Iterator<Item = &'a Catalog>) -> Failure 
         message += &format!("\n  --cluster {}  ({times}, {size})", catalog.cluster);
     }
     Exit::Usage.with_message(message)
+}
+
+/// Returns where a replay must stop to restore the moment `at`. Fails with a message for the user
+/// if the archive cannot restore it.
+fn goal(catalog: &Catalog, at: Moment) -> Result<Goal, String> {
+    let stretches = catalog.stretches();
+    let Some(newest) = stretches.last() else {
+        return Err("it has no complete base yet".to_owned());
+    };
+    let position = match at {
+        Moment::WallMs(time_ms) => return Timeline::of(catalog).goal(time_ms),
+        Moment::Position(position) => position,
+        Moment::Latest => newest.last.max(catalog.log_end().unwrap_or_default()),
+    };
+    let Some(before) = stretches.iter().rfind(|stretch| stretch.first <= position) else {
+        return Err(format!("the archive begins at position {}", stretches[0].first.0));
+    };
+    if before.contains(position) {
+        return Ok(Goal::exactly(position));
+    }
+    let last = before.last.0;
+    let why =
+        match catalog.damaged.iter().filter(|it| before.last < it.last).min_by_key(|it| it.last) {
+            Some(damaged) => format!("{} is cut, renamed or foreign", damaged.path),
+            None if before == newest && catalog.log_end() <= Some(newest.last) => {
+                "the archive ends there".to_owned()
+            }
+            None => "a gap follows".to_owned(),
+        };
+    Err(format!(
+        "the log leads only to position {last}, not to {}: {why}. `--at {last}` gives that state",
+        position.0
+    ))
 }
 
 /// Logs the time given with `option` in UTC, because the user may have given a local time while all

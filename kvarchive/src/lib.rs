@@ -1,6 +1,6 @@
 //! Saves a cluster's log continuously, and rebuilds the state of any moment from it.
 //!
-//! The archiver is an ordinary client with the role of an admin. It ships log entries without
+//! The archiver is an ordinary client with the role `backup`. It ships log entries without
 //! understanding them, and a replay applies them with the node's own state machine. Objects are
 //! never changed, and their names say all that planning needs. So archivers need no lock, and no
 //! private key. docs/design/archive.md gives the reasons.
@@ -53,6 +53,7 @@ fn run_command(command: Command) -> Result<(), Failure> {
         Command::Verify(args) => commands::verify::run(&args),
         Command::Changes(args) => commands::changes::run(&args),
         Command::Extract(args) => commands::extract::run(&args),
+        Command::Span(args) => commands::span::run(&args),
         Command::Keygen(args) => keys::generate(&args.file),
     }
 }

@@ -17,7 +17,7 @@ use crate::time;
 const EXAMPLES: &str = "Examples:
   kvarchive keygen archive.key
   kvarchive run s3://bucket/prod --recipient age1... --keep 7d \\
-      --endpoints db1,db2,db3 --tls admin.pem
+      --endpoints db1,db2,db3 --tls backup.pem
   kvarchive status s3://bucket/prod
   kvarchive changes s3://bucket/prod --key-file archive.key --prefix app/ --since 14:00
   kvarchive extract s3://bucket/prod --key-file archive.key --at 14:29:59 before.backup
@@ -44,12 +44,15 @@ pub(crate) enum Command {
     Status(StatusArgs),
     /// Replay the whole archive and check it. Needs as much memory as a node
     Verify(VerifyArgs),
-    /// List the changes of keys with their positions, to find the moment of a mistake
+    /// List the changes of keys and users with their positions, to find the moment of a mistake
     Changes(ChangesArgs),
     /// Write the state of one moment as a backup, for `kvnode restore` or `kvcli load`
     Extract(ExtractArgs),
     /// Write a new private key to a file, and print its public key
     Keygen(KeygenArgs),
+    /// Tell `kvcli revert --archive` what a span of the log has changed
+    #[command(hide = true)]
+    Span(SpanArgs),
 }
 
 #[derive(Args, Debug)]
@@ -76,7 +79,7 @@ pub(crate) struct RunArgs {
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("encryption").args(["recipient", "unencrypted"])))]
 pub(crate) struct ArchiverArgs {
-    /// A directory, or s3://BUCKET/FOLDER. Several archivers and clusters may share it
+    /// A directory, or a bucket such as s3://BUCKET/FOLDER. Archivers and clusters may share it
     #[arg(env = "KVARCHIVE_TARGET", value_parser = target)]
     pub(crate) target: String,
     /// Encrypt for this public key from `kvarchive keygen`. Any one of several can decrypt
@@ -91,22 +94,22 @@ pub(crate) struct ArchiverArgs {
     #[arg(long, env = "KVARCHIVE_ENDPOINTS", value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[arg(value_parser = clerk::parse_endpoint, default_value = "127.0.0.1:7117")]
     pub(crate) endpoints: Vec<String>,
-    /// Use TLS. FILE has an admin's certificate, its key, and the CA of the nodes: `kvnode certs
-    /// client` makes it
+    /// Use TLS. FILE has the certificate of a user with the role `backup`, its key, and the CA of
+    /// the nodes: `kvnode certs client` makes it
     #[arg(long, env = "KVARCHIVE_TLS", value_name = "FILE")]
     #[arg(conflicts_with_all = ["tls_ca", "tls_cert", "tls_key"])]
     pub(crate) tls: Option<PathBuf>,
     /// Instead of --tls: the CA of the nodes
     #[arg(long, env = "KVARCHIVE_TLS_CA", value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// With --tls-ca: an admin's certificate
+    /// With --tls-ca: that user's certificate
     #[arg(long, env = "KVARCHIVE_TLS_CERT", value_name = "FILE")]
     #[arg(requires_all = ["tls_ca", "tls_key"])]
     pub(crate) tls_cert: Option<PathBuf>,
     /// The private key of --tls-cert
     #[arg(long, env = "KVARCHIVE_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// An admin's token, instead of a certificate
+    /// That user's token, instead of a certificate
     #[arg(long, env = "KVARCHIVE_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 }
@@ -114,7 +117,7 @@ pub(crate) struct ArchiverArgs {
 // Which archive to read. A doc comment would replace the summary in `--help`.
 #[derive(Args, Debug)]
 pub(crate) struct Source {
-    /// A directory, or s3://BUCKET/FOLDER
+    /// A directory, or a bucket such as s3://BUCKET/FOLDER
     #[arg(env = "KVARCHIVE_TARGET", value_parser = target)]
     pub(crate) target: String,
     /// The cluster, if the target has several: the beginning of its name in `kvarchive status`
@@ -182,6 +185,26 @@ pub(crate) struct ChangesArgs {
     /// End with this position, age or time [default: the end of the archive]
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     pub(crate) until: Option<Moment>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SpanArgs {
+    #[command(flatten)]
+    pub(crate) source: Source,
+    #[command(flatten)]
+    pub(crate) keys: KeyFiles,
+    /// The beginning of the keys
+    #[arg(long, allow_hyphen_values = true)]
+    pub(crate) prefix: OsString,
+    /// Take only the key that equals --prefix
+    #[arg(long)]
+    pub(crate) exact: bool,
+    /// The start of the span
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    pub(crate) to: Moment,
+    /// The end of the span
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    pub(crate) until: Moment,
 }
 
 #[derive(Args, Debug)]

@@ -12,13 +12,13 @@ use std::io::{self, Read, Write};
 use data::SnapshotMeta;
 use raft::{ClusterId, EntryId, Index};
 use wire::snapshot::Dated;
-use wire::{EventsRead, KeyEvent, LEVEL_MAX};
+use wire::{Command, EventsRead, KeyEvent, KeyRecord, LEVEL_MAX, RangeRead};
 
 use crate::error::{NodeError, TooOld};
 use crate::limits::{Bounds, PAGE_BYTES_MAX, PAGE_STEPS_MAX};
 use crate::state::keyspace::past::Allowance;
 use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
-use crate::state::{Applied, State};
+use crate::state::{Applied, State, payload};
 
 /// A copy of the state machine that runs outside of any node, to apply log entries to a base.
 pub struct Replay {
@@ -26,6 +26,8 @@ pub struct Replay {
     cluster_id: ClusterId,
     /// Whether the last applied entry has changed any key.
     has_changed_keys: bool,
+    /// The payload of the last applied entry, if it has changed any user.
+    user_change: Option<Vec<u8>>,
 }
 
 impl Replay {
@@ -39,7 +41,12 @@ impl Replay {
         // The members stay, because they decide whether an entry may raise the level.
         let (state, summary) = load_backup(backup::Reader::new(base)?.with_replies(), |_| {})?;
         let cluster_id = summary.cluster_id;
-        Ok(Replay { state: state.bounded(bounds), cluster_id, has_changed_keys: false })
+        Ok(Replay {
+            state: state.bounded(bounds),
+            cluster_id,
+            has_changed_keys: false,
+            user_change: None,
+        })
     }
 
     /// Returns the state after the last applied entry.
@@ -71,7 +78,9 @@ impl Replay {
     /// Fails if the entry is malformed, or needs a newer program. The replay is then unusable.
     pub fn apply(&mut self, entry: &[u8]) -> Result<(), NodeError> {
         let added_bytes = self.state.keyspace.history.added_bytes();
+        let users = self.state.users.digest();
         apply_next(&mut self.state, entry, LEVEL_MAX)?;
+        self.user_change = (users != self.state.users.digest()).then(|| payload(entry).to_vec());
         self.has_changed_keys = added_bytes != self.state.keyspace.history.added_bytes();
         // No client waits for a lock here.
         self.state.keyspace.locks.take_changed();
@@ -98,6 +107,26 @@ impl Replay {
             if page.position == now.position {
                 return Some(events);
             }
+        }
+    }
+
+    /// Returns the command of the last applied entry, if it has changed any user.
+    pub fn last_user_change(&self) -> Option<Command<'_>> {
+        Command::decode(self.user_change.as_ref()?).ok()
+    }
+
+    /// Returns the records of `range` as of `position`, or `None` if the key history does not reach
+    /// back that far. It always reaches the present position.
+    pub fn records_at(&self, mut range: RangeRead, position: Index) -> Option<Vec<KeyRecord>> {
+        let keyspace = &self.state.keyspace;
+        let mut records = Vec::new();
+        loop {
+            let allowance = &mut Allowance { steps: PAGE_STEPS_MAX, bytes: PAGE_BYTES_MAX };
+            let mut page = keyspace.read_at(&range, position, allowance).ok()?;
+            keyspace.add_time_left(&mut page, self.state.time_ms());
+            records.append(&mut page.records);
+            let Some(rest) = page.rest else { return Some(records) };
+            range.from = rest;
         }
     }
 

@@ -1,4 +1,4 @@
-//! `kvarchive changes`: replays a part of the log, and lists what it did to keys.
+//! `kvarchive changes`: replays a part of the log, and lists what it did to keys and users.
 
 use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use cli::escape;
 use node::Replay;
 use raft::{EntryHeader, Index};
-use wire::{Change, EventsRead, RangeRead};
+use wire::{Change, Command, EventsRead, Op, RangeRead, UserOp};
 
 use crate::catalog::timeline::{Goal, Timeline};
 use crate::catalog::{Catalog, Stretch};
@@ -148,9 +148,13 @@ impl Printer {
         Printer { out, is_terminal: io::stdout().is_terminal(), keys, row_count: 0 }
     }
 
-    /// Prints a row for each change of a selected key by the entry that `replay` has just applied.
-    /// `header` is that entry's header.
+    /// Prints a row for each change of a selected key by the entry that `replay` has just applied,
+    /// and without a prefix for its change of a user. `header` is that entry's header.
     fn print(&mut self, replay: &Replay, header: &EntryHeader) -> io::Result<()> {
+        let user_change = replay.last_user_change().filter(|_| self.keys.from.is_empty());
+        if let Some((name, action)) = user_change.and_then(describe_user_change) {
+            self.row(replay.position(), header, "user", name.as_bytes(), &action)?;
+        }
         let Some(events) = replay.last_changes(&self.keys) else {
             return self.row(replay.position(), header, "too-many", b"", b"");
         };
@@ -177,4 +181,26 @@ impl Printer {
         writeln!(self.out, "{}\t{time}\t{event}\t{}\t{value}", position.0, escape(key))?;
         if self.is_terminal { self.out.flush() } else { Ok(()) }
     }
+}
+
+/// Returns the user that a command changes, and the change in the words of `kvcli user`.
+fn describe_user_change(command: Command<'_>) -> Option<(&str, Vec<u8>)> {
+    if let Command::AddAdmin { .. } = command {
+        return Some(("admin", b"add as the first admin".to_vec()));
+    }
+    let (.., Op::User(op)) = command.into_write()? else { return None };
+    let of_role = |verb: &str, role: wire::Role, prefix: &[u8]| {
+        let keys = if prefix.is_empty() { b"--all" } else { prefix };
+        [verb.as_bytes(), role.name().as_bytes(), keys].join(&b' ')
+    };
+    let action = match op {
+        UserOp::Add { .. } => "add".into(),
+        UserOp::Remove { .. } => "remove".into(),
+        UserOp::AddToken { .. } => "token".into(),
+        UserOp::SetToken { .. } => "token --replace".into(),
+        UserOp::RevokeTokens { .. } => "revoke-tokens".into(),
+        UserOp::Grant { role, prefix, .. } => of_role("grant", role, prefix),
+        UserOp::Revoke { role, prefix, .. } => of_role("revoke", role, prefix),
+    };
+    Some((op.name(), action))
 }

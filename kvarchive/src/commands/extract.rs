@@ -26,7 +26,7 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     if args.at == Moment::Latest && catalogs.len() > 1 {
         return Err(super::several_clusters(catalogs.iter()));
     }
-    let (catalog, goal) = super::choose(&catalogs, |catalog| goal(catalog, args.at))?;
+    let (catalog, goal) = super::choose(&catalogs, |catalog| super::goal(catalog, args.at))?;
     let mut reader = Reader::new(&target, &keys, catalog);
     let extracted = extract(&mut reader, goal, &mut output, args);
     reader.progress.clear();
@@ -49,39 +49,6 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
         }
         None => writeln!(io::stderr(), "{line}").map_err(Failure::from),
     }
-}
-
-/// Returns where a replay must stop to restore the moment `at`. Fails with a message for the user
-/// if the archive cannot restore it.
-fn goal(catalog: &Catalog, at: Moment) -> Result<Goal, String> {
-    let stretches = catalog.stretches();
-    let Some(newest) = stretches.last() else {
-        return Err("it has no complete base yet".to_owned());
-    };
-    let position = match at {
-        Moment::WallMs(time_ms) => return Timeline::of(catalog).goal(time_ms),
-        Moment::Position(position) => position,
-        Moment::Latest => newest.last.max(catalog.log_end().unwrap_or_default()),
-    };
-    let Some(before) = stretches.iter().rfind(|stretch| stretch.first <= position) else {
-        return Err(format!("the archive begins at position {}", stretches[0].first.0));
-    };
-    if before.contains(position) {
-        return Ok(Goal::exactly(position));
-    }
-    let last = before.last.0;
-    let why =
-        match catalog.damaged.iter().filter(|it| before.last < it.last).min_by_key(|it| it.last) {
-            Some(damaged) => format!("{} is cut, renamed or foreign", damaged.path),
-            None if before == newest && catalog.log_end() <= Some(newest.last) => {
-                "the archive ends there".to_owned()
-            }
-            None => "a gap follows".to_owned(),
-        };
-    Err(format!(
-        "the log leads only to position {last}, not to {}: {why}. `--at {last}` gives that state",
-        position.0
-    ))
 }
 
 struct Extracted {

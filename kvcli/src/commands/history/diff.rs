@@ -133,9 +133,7 @@ impl<'a> Differences<'a> {
                 before: if order.is_le() { self.before.next()? } else { None },
                 after: if order.is_ge() { self.after.next()? } else { None },
             };
-            let values = pair.values();
-            let leases = pair.leases();
-            if values.before != values.after || leases.before != leases.after {
+            if !documents::have_same_content(pair.before.as_ref(), pair.after.as_ref()) {
                 return Ok(Some(pair));
             }
         }

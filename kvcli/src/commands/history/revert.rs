@@ -4,8 +4,10 @@
 //! the history. Each write checks that its key is still as the plan has seen it.
 
 mod apply; // writes the steps
+mod archive; // reads a span from an archive
 mod leases; // the leases with which keys come back
 mod plan; // the steps, and their file
+mod span; // what a span has changed, and nobody since
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write as _};
@@ -20,9 +22,11 @@ use cli::escape;
 use cli::words::quote;
 
 use self::apply::Outcome;
+use self::archive::ArchiveArgs;
 use self::leases::{Choice, LiveLeases};
 use self::plan::{PlanFile, SavedPlan, Skipped, Step};
-use super::diff::{Counts, Differences, Printer, Sides};
+use self::span::Undo;
+use super::diff::{Counts, Difference, Differences, Printer, Sides};
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{Mode, parse_at, parse_ttl};
 use crate::commands::{operand, prefixes, stored_key};
@@ -48,6 +52,12 @@ pub(crate) struct RevertArgs {
     #[arg(long = "to", value_name = "WHEN", value_parser = parse_at)]
     #[arg(required_unless_present = "plan")]
     target: Option<At>,
+    /// Undo only the changes up to this position, age or time, and leave alone the keys that were
+    /// written since.
+    #[arg(long, value_name = "WHEN", value_parser = parse_at)]
+    until: Option<At>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
     /// Print every change, and make none.
     #[arg(long)]
     dry_run: bool,
@@ -60,7 +70,7 @@ pub(crate) struct RevertArgs {
     ttl: Option<Duration>,
     /// Finish the interrupted revert that has printed this option.
     #[arg(long = "continue", value_name = "FILE")]
-    #[arg(conflicts_with_all = ["target", "dry_run", "ttl"])]
+    #[arg(conflicts_with_all = ["target", "until", "dry_run", "ttl"])]
     plan: Option<PathBuf>,
 }
 
@@ -82,12 +92,8 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
                 .into(),
         ));
     }
-    // A revert leads from the present to the past, so the past is the state after it.
-    let at = Sides { before: At::Now, after: args.target.unwrap_or_default() };
-    let differences = Differences::open(keys, at, settings)?;
-    let Sides { before: seen, after: Index(target) } = differences.positions();
-    let (steps, expired) = make_plan(differences, args, settings)?;
-    if steps.is_empty() && expired == 0 {
+    let Plan { steps, expired, seen, source } = plan(keys, args, settings)?;
+    if steps.is_empty() && expired == 0 && args.until.is_none() {
         prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
         prefixes::warn_of_wildcard(args.prefix.as_deref().unwrap_or_default().as_bytes(), settings);
     }
@@ -113,8 +119,7 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         output::warn(settings.mode, &warning);
         apply::in_batches(&steps, file, &mut outcome, settings)?;
     } else {
-        let dry_run_command =
-            command_line(settings, &format!("revert --to {target} --dry-run {named}"));
+        let dry_run_command = command_line(settings, &format!("revert {source} --dry-run {named}"));
         apply::at_once(&steps, &mut outcome, settings).map_err(|why| match why {
             Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
             | Failure::Interrupted { .. } => Failure::Unfinished {
@@ -142,10 +147,44 @@ fn keys(args: &RevertArgs, settings: &Settings) -> Result<(RangeRead, String), F
     Ok((RangeRead::prefix(settings.namespace.key(prefix)), option))
 }
 
+/// The steps of a revert, and where they come from.
+struct Plan {
+    steps: Vec<Step>,
+    /// The number of keys that are left out because of their lease.
+    expired: usize,
+    /// The position at which the present keys were read.
+    seen: Index,
+    /// The options that name the same past again.
+    source: String,
+}
+
+/// Reads the present and the past of `keys`, and prints a preview of the revert.
+fn plan(keys: RangeRead, args: &RevertArgs, settings: &Settings) -> Result<Plan, Failure> {
+    let target = args.target.unwrap_or_default();
+    let Some(until) = args.until else {
+        // A revert leads from the present to the past, so the past is the state after it.
+        let mut all = Differences::open(keys, Sides { before: At::Now, after: target }, settings)?;
+        let positions = all.positions();
+        let differences = std::iter::from_fn(|| all.next().transpose());
+        let (steps, expired) = make_steps(differences, &positions, args, settings)?;
+        let source = format!("--to {}", positions.after.0);
+        return Ok(Plan { steps, expired, seen: positions.before, source });
+    };
+    let span = Sides { before: target, after: until };
+    let Undo { positions, end, differences, left_alone } =
+        Undo::find(&keys, &span, &args.archive, settings)?;
+    let (steps, expired) = make_steps(differences.into_iter().map(Ok), &positions, args, settings)?;
+    let reasons = left_alone.iter().map(|key| (escape(key), "it was written since"));
+    name_keys("left alone", &Vec::from_iter(reasons), args, settings);
+    let source = format!("--to {} --until {}{}", positions.after.0, end.0, args.archive.words());
+    Ok(Plan { steps, expired, seen: positions.before, source })
+}
+
 /// Computes the steps of a revert, and prints a preview. Also returns the number of keys that are
 /// left out because their lease has ended, and no time is known to be left.
-fn make_plan(
-    mut differences: Differences<'_>,
+fn make_steps(
+    differences: impl Iterator<Item = Result<Difference, Failure>>,
+    positions: &Sides<Index>,
     args: &RevertArgs,
     settings: &Settings,
 ) -> Result<(Vec<Step>, usize), Failure> {
@@ -160,7 +199,8 @@ fn make_plan(
     let mut counts = Counts::default();
     let mut left_out = Vec::new();
     let mut leases = LiveLeases::new(settings);
-    while let Some(mut difference) = differences.next()? {
+    for difference in differences {
+        let mut difference = difference?;
         let mut leave_out = |why| left_out.push((escape(difference.key()), why));
         let replacement = match leases.choose(&difference, args.ttl)? {
             Choice::Same => None,
@@ -183,8 +223,7 @@ fn make_plan(
             printer.write(&mut out, &difference)?;
         }
         counts.add(&difference);
-        let seen_at = differences.positions().before;
-        steps.push(Step::new(difference, seen_at, replacement, &settings.namespace));
+        steps.push(Step::new(difference, positions.before, replacement, &settings.namespace));
     }
     // A full store takes the steps that grow only after the others have made room.
     steps.sort_by_key(|step| step.grows);
@@ -192,21 +231,26 @@ fn make_plan(
         writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;
     }
     out.flush()?;
-    let Index(target) = differences.positions().after;
+    let Index(target) = positions.after;
     let Counts { added, changed, removed } = counts;
     let summary = format!(
         "back to position {target}: {added} to add, {changed} to change, {removed} to remove"
     );
     output::summary(&mut io::stderr(), settings.mode, &summary)?;
-    let named_max = if args.dry_run { usize::MAX } else { SHOWN_MAX };
-    for (key, why) in left_out.iter().take(named_max) {
-        output::warn(settings.mode, &format!("left out: {key}, because {why}"));
-    }
-    if left_out.len() > named_max {
-        let more = left_out.len() - named_max;
-        output::warn(settings.mode, &format!("left out: {more} more; --dry-run names all"));
-    }
+    name_keys("left out", &left_out, args, settings);
     Ok((steps, left_out.len()))
+}
+
+/// Warns of the keys that a revert does not write, each with the reason.
+fn name_keys(label: &str, keys: &[(String, &str)], args: &RevertArgs, settings: &Settings) {
+    let named_max = if args.dry_run { usize::MAX } else { SHOWN_MAX };
+    for (key, why) in keys.iter().take(named_max) {
+        output::warn(settings.mode, &format!("{label}: {key}, because {why}"));
+    }
+    if keys.len() > named_max {
+        let more = keys.len() - named_max;
+        output::warn(settings.mode, &format!("{label}: {more} more; --dry-run names all"));
+    }
 }
 
 fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {

@@ -37,7 +37,7 @@ const STEP_OVERHEAD: usize = 40;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Step {
     /// The key, including its namespace.
-    #[serde(with = "base64")]
+    #[serde(with = "documents::base64")]
     pub(super) key: Vec<u8>,
     /// The version that the key must still have. `None`: it must not exist.
     pub(super) seen: Option<u64>,
@@ -53,7 +53,7 @@ pub(super) struct Step {
 
 #[derive(Serialize, Deserialize)]
 struct Put {
-    #[serde(with = "base64")]
+    #[serde(with = "documents::base64")]
     value: Vec<u8>,
     lease: Option<NonZeroU64>,
     /// The TTL of a new lease, if the key's old lease no longer exists.
@@ -285,20 +285,6 @@ impl PlanFile {
             settings,
             &format!("revert --continue {}", quote(self.path.as_os_str().as_bytes())),
         )
-    }
-}
-
-mod base64 {
-    use data_encoding::BASE64;
-    use serde::de::Error as _;
-    use serde::{Deserialize as _, Deserializer, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(bytes: &[u8], out: S) -> Result<S::Ok, S::Error> {
-        out.serialize_str(&BASE64.encode(bytes))
-    }
-
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<Vec<u8>, D::Error> {
-        BASE64.decode(String::deserialize(input)?.as_bytes()).map_err(D::Error::custom)
     }
 }
 

@@ -1,0 +1,132 @@
+//! Finds what `revert --until` undoes: the changes of a span of the log, except for the keys that
+//! were written since. The span comes from the key history or from an archive.
+
+use std::collections::BTreeSet;
+
+use clerk::internal::requests;
+use clerk::{At, ClerkError, EventsRead, Index, KeyRecord, RangeRead};
+use documents::{Span, SpanKey, have_same_content};
+
+use super::archive::ArchiveArgs;
+use crate::command_line::settings::Settings;
+use crate::commands::history::diff::{Difference, Differences, Sides};
+use crate::commands::history::reads::{Records, ask};
+use crate::failure::Failure;
+use crate::output;
+
+/// The way from the present back to the start of a span.
+pub(super) struct Undo {
+    /// The present position, and the start of the span.
+    pub(super) positions: Sides<Index>,
+    /// The end of the span.
+    pub(super) end: Index,
+    pub(super) differences: Vec<Difference>,
+    /// The keys that the span has changed, but that were written since.
+    pub(super) left_alone: Vec<Vec<u8>>,
+}
+
+impl Undo {
+    /// Compares the present `keys` with what happened to them between the two points `at`.
+    pub(super) fn find(
+        keys: &RangeRead,
+        at: &Sides<At>,
+        archive: &ArchiveArgs,
+        settings: &Settings,
+    ) -> Result<Undo, Failure> {
+        let span = match archive.read(keys, at, settings)? {
+            Some(span) => span,
+            None => from_history(keys, at, settings)?,
+        };
+        let mut present = Records::open(keys.clone(), settings)?;
+        let has_deletes = span.keys.iter().any(|key| key.end_version.is_none());
+        let written = match has_deletes {
+            true => written_after(Index(span.followed_until), keys, settings)?,
+            false => BTreeSet::new(),
+        };
+        let mut undo = Undo {
+            positions: Sides { before: present.position, after: Index(span.start) },
+            end: Index(span.end),
+            differences: Vec::new(),
+            left_alone: Vec::new(),
+        };
+        for mut changed in span.keys {
+            let is_recreated = changed.is_recreated || written.contains(&changed.key);
+            changed.key.drain(..settings.namespace.prefix().len());
+            let now = find(&mut present, &changed.key)?;
+            let is_written =
+                is_recreated || now.as_ref().map(|it| it.version) != changed.end_version;
+            let key = changed.key.clone();
+            let earlier = changed.into_earlier();
+            if !is_written {
+                undo.differences.push(Difference { before: now, after: earlier });
+            } else if !have_same_content(now.as_ref(), earlier.as_ref()) {
+                undo.left_alone.push(key);
+            }
+        }
+        Ok(undo)
+    }
+}
+
+fn from_history(keys: &RangeRead, at: &Sides<At>, settings: &Settings) -> Result<Span, Failure> {
+    let at = Sides { before: at.before, after: at.after };
+    let mut differences = Differences::open(keys.clone(), at, settings)?;
+    let Sides { before: Index(start), after: Index(end) } = differences.positions();
+    if end < start {
+        return Err(Failure::Usage("--until is earlier than --to".to_owned()));
+    }
+    let mut changed = Vec::new();
+    while let Some(Difference { before, after }) = differences.next()? {
+        let stored = |it: SpanKey| SpanKey { key: settings.namespace.key(&it.key), ..it };
+        changed.extend(SpanKey::between(before, after).map(stored));
+    }
+    Ok(Span { start, end, followed_until: end, keys: changed })
+}
+
+/// Returns the record of `key`, and skips those before it.
+fn find(records: &mut Records<'_>, key: &[u8]) -> Result<Option<KeyRecord>, Failure> {
+    while records.fill()?.first().is_some_and(|record| *record.key <= *key) {
+        if let Some(found) = records.next()?.filter(|record| record.key == key) {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the `keys`, with their namespace, that the history shows to have changed after `since`.
+/// Warns if it does not reach back that far.
+fn written_after(
+    since: Index,
+    keys: &RangeRead,
+    settings: &Settings,
+) -> Result<BTreeSet<Vec<u8>>, Failure> {
+    let mut read = EventsRead::watch(keys.clone(), since, 0);
+    read.keys_only = true;
+    read.wait_ms = None;
+    let mut written = BTreeSet::new();
+    let mut end = None;
+    loop {
+        let page = match ask(requests::events(read.clone()), settings) {
+            Err(Failure::Clerk { error: ClerkError::PositionGone { oldest }, .. })
+                if read.since < Some(oldest) =>
+            {
+                let warning = format!(
+                    "neither the archive nor the history has the changes from position {} to {}: a \
+                     key that was created and deleted again between them comes back, too",
+                    read.since.unwrap_or_default().0,
+                    oldest.0
+                );
+                output::warn(settings.mode, &warning);
+                read.since = Some(oldest);
+                read.cursor = None;
+                continue;
+            }
+            page => page?,
+        };
+        written.extend(page.events.iter().map(|event| event.key().to_vec()));
+        // Constant writes would keep this going. The steps' conditions notice the later ones.
+        if *end.get_or_insert(page.revision) <= page.position {
+            return Ok(written);
+        }
+        read = read.later_page(&page);
+    }
+}
