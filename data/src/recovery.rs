@@ -38,7 +38,7 @@
 //! the log begins after the snapshot's end, entries are missing: damage.
 
 mod reader; // finds the intact batches
-mod replay; // makes a log of them
+pub(crate) mod replay; // makes a log of them
 
 use std::collections::VecDeque;
 use std::io;

@@ -6,6 +6,7 @@
 mod compaction; // snapshots and compaction
 mod promised; // term, vote and reach in `promised`
 mod reading; // entries and snapshots that are read back
+mod reindex; // finds the retained entries again after a start
 mod repair; // the scrub, and repairs
 mod requests; // the request in flight
 pub(crate) mod scrub; // finds damage while the node runs
@@ -19,6 +20,7 @@ use raft::{
     Start, Terms,
 };
 pub use reading::SnapshotPart;
+use reindex::Reindex;
 pub use repair::Notice;
 pub(crate) use repair::Repairs;
 use requests::Job;
@@ -125,6 +127,7 @@ pub struct Store {
     snapshot_part: Option<SnapshotPart>,
     /// The entries up to `base` that can still be read.
     retained: Retained,
+    reindex: Option<Reindex>,
     /// The last entry that is compacted or retained.
     base: EntryId,
     /// The locations on disk of the written entries, starting with the entry after `base`.
@@ -252,6 +255,7 @@ impl Store {
             garbage: None,
             snapshot_part: None,
             retained: Retained::default(),
+            reindex: None,
             base: recovered.base,
             entry_bytes: places.iter().map(|place| u64::from(place.len)).sum(),
             below_snapshot_bytes: 0,

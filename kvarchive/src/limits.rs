@@ -44,10 +44,29 @@ pub(crate) fn idle_interval(interval: Duration) -> Duration {
 /// The time that the entries of one log object span at most, unless its archiver was behind.
 pub(crate) const LOG_OBJECT_TIME_MAX: Duration = Duration::from_secs(300);
 
+/// The time after which the next upload is reported to the cluster. It is a little shorter than the
+/// time between the uploads for an idle cluster.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(55);
+
+/// The number of uploaded entries that are reported at once. Lone writes take half a node's default
+/// segment then.
+pub(crate) const REPORT_ENTRIES: u64 = 1000;
+
+/// The length of uploaded entries that are reported at once.
+pub(crate) const REPORT_BYTES: u64 = CONTENT_LEN as u64 / 2;
+
 /// The default time between two bases.
 pub(crate) const BASE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// The number of entries after which a new base is taken. It bounds a replay to a few minutes.
+/// The number of entries after which a new base is taken if that is cheap, so that recent changes
+/// take a short replay.
+pub(crate) const BASE_ENTRIES_MIN: u64 = 500_000;
+
+/// A base is cheap if the log after the last one takes this many times the space of that base.
+pub(crate) const LOG_PER_CHEAP_BASE: u64 = 2;
+
+/// The number of entries after which a new base is taken in any case. It bounds a replay to a few
+/// minutes.
 pub(crate) const BASE_ENTRIES_MAX: u64 = 10_000_000;
 
 /// The time between two requests for more of a base while the upload of one of its parts is

@@ -1,9 +1,10 @@
 //! `kvarchive run` and `save`, which save a cluster's log and bases.
 //!
 //! The *follower* reads the log, and packs the new entries into objects. The *uploader* writes
-//! those objects to the archive, in order. The *keeper* takes bases and prunes. `run` gives each a
-//! thread, so that a slow node or bucket in one job does not hold up the others. `save` lets them
-//! take turns, and gives up where `run` would try again.
+//! those objects to the archive, in order. The *keeper* takes bases and prunes. The *reporter*
+//! tells the cluster how far the archive reaches. `run` gives each a thread, so that a slow node or
+//! bucket in one job does not hold up the others. `save` lets them take turns, and gives up where
+//! `run` would try again.
 
 mod base_reader; // reads a base from a node
 mod collector; // gathers pages of the log into objects, and judges their times
@@ -11,6 +12,7 @@ mod connection; // reaches the cluster
 mod follower; // reads the log
 mod keeper; // takes bases, and prunes
 mod metrics; // what Prometheus reads
+mod reporter; // tells the cluster how far the archive reaches
 mod steady_clock; // the time by which old objects are pruned
 mod stop; // SIGTERM and SIGINT
 mod uploader; // writes the log objects
@@ -25,6 +27,7 @@ use follower::Follower;
 use keeper::Keeper;
 use parking_lot::Mutex;
 use raft::Index;
+use reporter::Reporter;
 use steady_clock::SteadyClock;
 
 use crate::catalog::timeline::Timeline;
@@ -78,6 +81,8 @@ struct State {
     restorable_ms: u64,
     /// The total size of the log objects that are not uploaded yet.
     queued_bytes: u64,
+    /// The total length of the uploaded entries.
+    uploaded_bytes: u64,
     gap_count: u64,
     /// How often an object that the present needs was found to be gone or unreadable.
     loss_count: u64,
@@ -112,6 +117,8 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let interval = args.interval;
     let for_uploader = Arc::clone(&archiver);
     let for_keeper = Arc::clone(&archiver);
+    let for_reporter = Arc::clone(&archiver);
+    spawn("reporter", move || Reporter::run(&for_reporter))?;
     spawn("uploader", move || uploader::run(&for_uploader, &queued))?;
     spawn("keeper", move || Keeper::new(&for_keeper, base_interval).run(interval))?;
     let followed = follower.run();
@@ -137,6 +144,11 @@ pub(crate) fn save(args: &ArchiverArgs) -> Result<(), Failure> {
         // The log that leads to the base gives it a time. One beyond a gap would need another base.
         let has_gap = || archiver.state.lock().gap_count != state.gap_count;
         follower.catch_up(|| if has_gap() { Ok(()) } else { upload() })?;
+    }
+    // The writes are saved even if the cluster takes no report, for example with full disks.
+    let latest = *archiver.state.lock();
+    if let Err(failure) = Reporter::new(&archiver)?.report(&latest) {
+        log(format_args!("warning: {failure}"));
     }
     let position = state.read_position.0;
     writeln!(io::stdout(), "cluster {}: saved up to position {position}", archiver.cluster)?;

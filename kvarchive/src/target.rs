@@ -5,6 +5,7 @@ mod aws; // the settings and credentials for S3
 mod bucket; // opens a bucket
 mod downloads; // reads objects
 mod explain; // says why a request has failed
+mod identity; // how the cluster knows a target
 mod listing; // makes a catalog, in bounded memory
 mod transport; // sends the requests to a bucket
 
@@ -51,7 +52,8 @@ pub(crate) struct Target {
 
 enum Place {
     Directory(PathBuf),
-    Bucket(Bucket),
+    /// A bucket, with the address or account of its service if the settings name one.
+    Bucket(Bucket, Option<String>),
 }
 
 impl Target {
@@ -69,8 +71,9 @@ impl Target {
         let cold_files = ColdFiles::default();
         let (store, place, shown) = match Bucket::parse(text).map_err(unusable)? {
             Some(bucket) => {
-                let store = runtime.block_on(bucket.open(cold_files.clone())).map_err(unusable)?;
-                (store, Place::Bucket(bucket), text.to_owned())
+                let (store, server) =
+                    runtime.block_on(bucket.open(cold_files.clone())).map_err(unusable)?;
+                (store, Place::Bucket(bucket, server), text.to_owned())
             }
             None if FilePath::new(text).is_dir() => {
                 let path = std::path::absolute(text).unwrap_or(text.into());

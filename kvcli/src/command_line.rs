@@ -612,6 +612,12 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
         age: Option<Duration>,
     },
+    /// List the archives for which the nodes keep log, with their ages.
+    Archive {
+        /// Keep no more log for this archive, unless an archiver reports it again.
+        #[arg(long, value_name = "ID")]
+        forget: Option<wire::ArchiveId>,
+    },
 }
 
 /// The argument of `cluster pin-level`: a level, or `none`.

@@ -1,5 +1,6 @@
 //! Implements the commands.
 
+mod archives; // `cluster archive`
 pub(crate) mod backups; // `kvcli backup`
 pub(crate) mod bench; // measures a cluster under load
 pub(crate) mod config; // `kvcli config`
@@ -90,6 +91,9 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Member { command } => members::run(command, settings),
         Command::Cluster { command: ClusterCommand::History { bytes, age } } => {
             history::limits(bytes, age, settings)
+        }
+        Command::Cluster { command: ClusterCommand::Archive { forget } } => {
+            archives::run(forget, settings)
         }
         Command::Cluster { command } => levels::run(&command, settings),
         Command::User(args) => users::run(args.command, settings),

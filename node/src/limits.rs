@@ -394,8 +394,8 @@ pub(crate) const TRANSFER_FRAME_US_MAX: u64 = 300_000_000;
 /// long. With more, short leases expire while their renewals queue.
 pub(crate) const SLOW_COMMIT_TIMEOUTS: u64 = 4;
 
-/// The most disk space for log entries that are retained for members which are behind. It lasts
-/// for half a million lone writes.
+/// The most disk space for log entries that are retained for members and archives which are behind.
+/// It lasts for half a million lone writes.
 pub(crate) const RETAINED_BYTES_MAX: u64 = 4 << 30;
 
 /// Retained entries may take the free disk space divided by this number.

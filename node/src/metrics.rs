@@ -263,8 +263,17 @@ impl Node {
         metrics.gauge("log_bytes", "The log above the snapshot", store.log_bytes());
         metrics.gauge(
             "retained_log_bytes",
-            "The disk space of older log that is kept for members that are behind",
+            "The disk space of older log that is kept for members and archives that are behind",
             store.retained_bytes(),
+        );
+        let archives = self.archives();
+        let ages = archives
+            .iter()
+            .map(|archive| (vec![("archive", archive.id.to_string())], archive.age_ms / 1000));
+        metrics.gauges(
+            "archive_age_seconds",
+            "Time since the last moment that the archive can restore, by its archivers' reports",
+            ages,
         );
         metrics.gauge(
             "snapshot_bytes",

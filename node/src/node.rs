@@ -122,6 +122,9 @@ impl Node {
             replica.announcements.appended(index, announced);
         }
         replica.disks_changed(&state.members, None);
+        replica.store.begin_reindex();
+        let free = replica.store.disk_free_bytes().unwrap_or(u64::MAX);
+        replica.snapshot_handler().fit_retained(free, &state)?;
         // Segments are deleted as a whole, so the log on disk may start earlier than needed.
         replica.snapshot_handler().compact(&state)?;
         let reported = Report {

@@ -7,6 +7,7 @@
 //! A large entry is applied over several turns, and nobody may see the state in between. Every
 //! read whose result can leave the node therefore begins with `Keyspace::assert_between_entries`.
 
+mod archives; // how far the archives reach
 mod caches; // finds the claims of caches that a write concerns
 pub(crate) mod hash; // the hash function of the digest
 pub(crate) mod history; // the latest changes of keys
@@ -24,6 +25,7 @@ pub(crate) mod snapshot; // conversion to and from the content of a snapshot
 pub(crate) mod users; // users and their roles
 pub(crate) mod views; // a map as of one position, read in slices
 
+use archives::Archives;
 use data::SnapshotMeta;
 use history::change::Moment;
 use idempotency::{IdempotencyKeys, KeyRefusal, Verdict};
@@ -49,6 +51,7 @@ pub struct State {
     pub(crate) idempotency_keys: IdempotencyKeys,
     pub members: Members,
     pub users: Users,
+    pub(crate) archives: Archives,
     pub(crate) level: ClusterLevel,
     /// The last applied entry, and its cluster time (the clock by which leases expire).
     pub(crate) position: SnapshotMeta,
@@ -113,9 +116,10 @@ pub enum WriteResult {
 
 impl State {
     /// Moves a restored state to the log index `position`, which must be above all positions and
-    /// versions so far. Sessions are dropped.
+    /// versions so far. Sessions and archives are dropped.
     pub fn renumber(&mut self, position: Index) {
         self.keyspace.renumber(position);
+        self.archives = Archives::default();
         // Sessions of the old cluster are refused. Those of new clients are born at `position` or
         // later.
         self.sessions = Sessions::with_horizon(position.prev());
@@ -389,6 +393,10 @@ impl State {
                     self.keyspace.work.add(STEP_WORK * self.users.encoded_len());
                     at_index(outcome)
                 }
+                Op::Archive(op) => {
+                    self.archives.apply(*op, Moment { position: index, time_ms });
+                    at_index(WriteOutcome::Done)
+                }
                 _ => self.keyspace.execute(index, time_ms, op),
             });
             self.keyspace.partial = Some(Partial::Written(so_far));
@@ -454,7 +462,8 @@ impl State {
         (self.last_applied(), self.content_digest())
     }
 
-    /// Returns a digest of keys, leases, locks, sessions, idempotency keys, users and the history.
+    /// Returns a digest of keys, leases, locks, sessions, idempotency keys, users, archives and the
+    /// history.
     pub(crate) fn content_digest(&self) -> u64 {
         self.digest_with(self.keyspace.history.digest())
     }
@@ -464,6 +473,7 @@ impl State {
             .digest()
             .wrapping_add(hash::mix(self.sessions.digest()))
             .wrapping_add(self.users.digest())
+            .wrapping_add(self.archives.digest())
             .wrapping_add(self.idempotency_keys.digest())
             .wrapping_add(history_digest)
     }

@@ -2,7 +2,7 @@
 
 use health::{Context, Finding, findings};
 use wire::client::status::{
-    DiskStatus, MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName,
+    ArchiveStatus, DiskStatus, MemberStatus, NodeDetails, NodeSetup, NodeStatus, RoleName,
 };
 
 use crate::node::Node;
@@ -143,8 +143,22 @@ impl Node {
                     stalled_ms: replica.stalled_us().unwrap_or(0) / 1000,
                     is_aio_refused: process.is_aio_refused,
                 },
+                archives: self.archives(),
             },
         }
+    }
+
+    /// Returns the archives that the cluster knows.
+    pub(crate) fn archives(&self) -> Vec<ArchiveStatus> {
+        let Node { state, replica, .. } = self;
+        Vec::from_iter(state.archives.iter().map(|archive| ArchiveStatus {
+            id: archive.id,
+            target: archive.target.clone(),
+            position: archive.position,
+            age_ms: replica.clock.now_ms().saturating_sub(archive.saved_ms),
+            is_restorable: archive.is_restorable,
+            retained_bytes: replica.store.retained_bytes_after(archive.position),
+        }))
     }
 }
 

@@ -15,10 +15,23 @@ pub struct Index(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeId(pub u64);
 
-/// Identifies a cluster. Derived from the token and the members given to `kvnode init`, or drawn at
-/// random when a backup is restored.
+/// Identifies a cluster. Derived from the token and the members given to `kvnode init`, or else by
+/// [`ClusterId::descendant`] when a cluster is restored or recovered.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u128);
+
+impl ClusterId {
+    /// Returns the id for a cluster that is made from this one's data. It keeps the lineage, and
+    /// takes its other bits from `random`.
+    pub fn descendant(self, random: u128) -> ClusterId {
+        ClusterId(random << u32::BITS | self.lineage())
+    }
+
+    /// Returns the last eight hexadecimal digits, which a cluster shares with its descendants.
+    pub fn lineage(self) -> u128 {
+        self.0 & u128::from(u32::MAX)
+    }
+}
 
 /// Identifies a data directory. Drawn at random by `init`. A member with another disk id has lost
 /// its votes and entries.

@@ -207,6 +207,7 @@ fn start_the_archive(site: &mut Site) {
         systemd-run $(command -v rclone) serve s3 /srv/buckets --config /dev/null \
             --addr 10.0.0.9:9000 --auth-key archiver,the-secret-of-the-archiver",
     );
+    site.run(blocks_under(BACKUP, "A user for backups")[0]);
     site.run(blocks_under(BACKUP, "Start the archive")[0]);
     start_the_archiver(site);
 }
@@ -214,7 +215,7 @@ fn start_the_archive(site: &mut Site) {
 /// Starts the `kvarchive` service on n1's machine, and waits until `kvarchive status` succeeds for
 /// the current cluster.
 fn start_the_archiver(site: &mut Site) {
-    copy_to(site, 1, "archive.pub certs/client-admin.pem");
+    copy_to(site, 1, "archive.pub certs/client-backup.pem");
     let commands = blocks_under(BACKUP, "Start the archive")[1]
         .replace("TARGET=/var/lib/kvarchive", &format!("TARGET={TARGET}\n{BUCKET}"))
         .replace("target=/var/lib/kvarchive", &with_bucket());
@@ -270,8 +271,8 @@ fn renew_certificates(site: &mut Site) {
     }
     wait_until("all nodes use the new files", WAIT_MAX, || before < site.run(earliest_expiry));
     site.run(check);
-    copy_to(site, 1, "certs/client-admin.pem");
-    let for_archiver = "install -m 0640 -g kvnode certs/client-admin.pem /etc/kvnode/archive.pem";
+    copy_to(site, 1, "certs/client-backup.pem");
+    let for_archiver = "install -m 0640 -g kvnode certs/client-backup.pem /etc/kvnode/archive.pem";
     follow(site, Place::Node(1), for_archiver);
 }
 

@@ -1,6 +1,7 @@
 //! The payloads of log entries. A client's write is copied from its request into every log. The
 //! leader may add its author.
 
+pub(crate) mod archive; // how far the archives reach
 pub(crate) mod clock; // notes about the wall clock
 pub mod decoded_op; // an operation with its transaction, decoded once
 pub mod history; // compaction, and the size of the history
@@ -62,6 +63,8 @@ encoded! {
         History(history::HistoryOp) = 13,
         /// Imports a key from another store, or finishes such an import. Level 7.
         Import(import::ImportOp<'a>) = 14,
+        /// Reports how far an archive reaches, or forgets one. Level 7.
+        Archive(archive::ArchiveOp<'a>) = 15,
     }
 
     /// The payload of a command entry, after `COMMAND_VERSION`.
@@ -226,6 +229,7 @@ impl<'a> Op<'a> {
         match self {
             Op::Key { key, only_if, write } => write.validate(key).and(validate_values(only_if)),
             Op::Txn { encoded } => Txn::decode(encoded)?.validate(),
+            Op::Archive(archive) => archive.validate(),
             Op::History(history) => history.validate(),
             Op::Import(import) => import.validate(),
             Op::Lease(lease) => lease.validate(),

@@ -52,13 +52,16 @@ mod tests; // tests that docs/reference/protocol.md agrees with the code
 pub use client::query::{BackupPart, Keys, LogPage, Query};
 pub use client::range::{At, KeyRecord, RangePage, RangeRead, validate_range};
 pub use client::reasons::{BusyReason, RejectedReason};
-pub use client::status::{AwaitedSnapshot, HistoryStatus, MemberStatus, NodeStatus, RoleName};
+pub use client::status::{
+    ArchiveStatus, AwaitedSnapshot, HistoryStatus, MemberStatus, NodeStatus, RoleName,
+};
 pub use client::watch::{Change, ChangeKind, EventsPage, EventsRead, KeyEvent};
 pub use client::{
     MemberChange, Reply, Request, RequestError, WriteError, WriteOutcome, Written, decode_reply,
     decode_request, encode_reply, encode_request, encode_write_request,
 };
 pub use codec::DecodeError;
+pub use command::archive::{ArchiveId, ArchiveOp};
 pub use command::clock::{BootTime, ClockNote, ClockPeriod, OpenPeriod};
 pub use command::decoded_op::DecodedOp;
 pub use command::history::{HistoryBudget, HistoryLimit, HistoryOp};

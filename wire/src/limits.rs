@@ -111,6 +111,10 @@ pub const CHANGED_VALUES_LEN_MAX: usize = 16 << 20;
 /// The maximum size of all users with their roles, encoded, in bytes. They fit into one reply, and
 /// a snapshot copies them at once.
 pub const USERS_LEN_MAX: usize = 1 << 20;
+/// The most archives that a cluster knows. A further one replaces the one that is oldest.
+pub const ARCHIVES_MAX: usize = 16;
+/// The maximum length of the text that names an archive's directory or bucket, in bytes.
+pub const ARCHIVE_TARGET_LEN_MAX: usize = 256;
 /// The maximum number of members of a cluster, including learners.
 pub const MEMBERS_MAX: usize = 32;
 
@@ -122,3 +126,7 @@ pub const TIMEOUT_FACTOR: u64 = 5;
 /// votes, in microseconds. After a power cut most machines are back within that time of each other,
 /// and one that is dead must not keep the cluster down.
 pub const CUT_WAIT_US: u64 = 30_000_000;
+
+/// The start of the year 2026 as Unix time. A restored or recovered cluster starts at the log
+/// position that equals the microseconds since then.
+pub const POSITION_EPOCH: std::time::Duration = std::time::Duration::from_secs(1_767_225_600);

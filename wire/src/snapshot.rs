@@ -28,6 +28,7 @@
 //! |   23 | the time left (8 bytes) and a `SavedChange` | as those of type 13; level 7 |
 //! |   24 | a `SavedClocks`                     | one at most, after type 11; level 7 |
 //! |   28 | an `ImportedRevisions`              | one at most, after type 11; level 7 |
+//! |   29 | a `SavedArchive`                    | by id, after type 9; level 7 |
 //!
 //! Users come first, then horizons, then sessions, then idempotency keys, then leases, then claims
 //! of locks, then keys, then the history. The head has the numbers of sessions and keys and the
@@ -38,9 +39,11 @@
 //! such a record.
 
 mod access; // what limits a user besides its roles
+mod archive; // how far an archive reaches
 mod idempotency; // the idempotency keys of the last hour
 
 pub use access::{SavedLimitedName, SavedRoleStart};
+pub use archive::SavedArchive;
 use byteorder::{ByteOrder, LE};
 pub use idempotency::{Fingerprint, SavedKeyUsage};
 use raft::{DiskId, Index, NodeId, Start};
@@ -86,6 +89,7 @@ mod record_type {
     pub(super) const LEASED_CHANGE: u8 = 23;
     pub(super) const CLOCKS: u8 = 24;
     pub(super) const IMPORTED: u8 = 28;
+    pub(super) const ARCHIVE: u8 = 29;
 }
 
 encoded! {
@@ -378,6 +382,8 @@ pub enum Record<'a> {
     Clocks(SavedClocks),
     /// The revisions of an imported store from which its readers can go on.
     Imported(ImportedRevisions),
+    /// An archive, and how far it reaches.
+    Archive(SavedArchive),
 }
 
 fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
@@ -581,6 +587,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         }
         record_type::CLOCKS => Record::Clocks(decode(body)?),
         record_type::IMPORTED => Record::Imported(decode(body)?),
+        record_type::ARCHIVE => Record::Archive(decode(body)?),
         record_type::RETENTION => Record::Kept(decode(body)?),
         record_type::BRANCH => Record::Branch(decode(body)?),
         record_type::LEASED_KEY => {
@@ -649,7 +656,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let len = u32::read(&mut header, "record length")? as usize;
     let is_known = (record_type::HEAD..=record_type::OPEN_LEASE).contains(&code)
         || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code)
-        || code == record_type::IMPORTED;
+        || (record_type::IMPORTED..=record_type::ARCHIVE).contains(&code);
     if !is_known {
         return Err(unknown_type(code));
     }
@@ -982,39 +989,40 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn any_bytes_are_decoded_or_refused_without_a_panic(
-                bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
-            ) {
-                let _ = decode_record(&bytes);
-                let mut framed = vec![code];
-                framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
-                framed.extend_from_slice(&bytes);
-                if let Ok(Some((record, len))) = decode_record(&framed) {
-                    let mut again = Vec::new();
-                    match record {
-                        Record::Head(head) => head.encode(&mut again),
-                        Record::Session(user, session) => session.encode(&user, &mut again),
-                        Record::Horizon(horizon) => horizon.encode(&mut again),
-                    Record::KeyUsage(usage) => usage.encode(&mut again),
-                    Record::Fingerprints(all) => Fingerprint::encode_all(&all, &mut again),
-                        Record::History(history) => history.encode(&mut again),
-                        Record::Kept(kept) => kept.encode(&mut again),
-                        Record::Branch(branch) => branch.encode(&mut again),
-                        Record::Change(left_ms, change) => change.encode(left_ms, &mut again),
-    Record::Clocks(clocks) => clocks.encode(&mut again),
-                        Record::Imported(imported) => imported.encode(&mut again),
-                        Record::Key(lease, key) => key.encode(lease, &mut again),
-                        Record::Lease(lease) => lease.encode(&mut again),
-                        Record::Claim(claim) => claim.encode(&mut again),
-                        Record::User(user) => user.encode(&mut again),
-                        Record::LimitedName(name) => name.encode(&mut again),
-                        Record::RoleStart(start) => start.encode(&mut again),
+                #[test]
+                fn any_bytes_are_decoded_or_refused_without_a_panic(
+                    bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
+                ) {
+                    let _ = decode_record(&bytes);
+                    let mut framed = vec![code];
+                    framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
+                    framed.extend_from_slice(&bytes);
+                    if let Ok(Some((record, len))) = decode_record(&framed) {
+                        let mut again = Vec::new();
+                        match record {
+                            Record::Head(head) => head.encode(&mut again),
+                            Record::Session(user, session) => session.encode(&user, &mut again),
+                            Record::Horizon(horizon) => horizon.encode(&mut again),
+                        Record::KeyUsage(usage) => usage.encode(&mut again),
+                        Record::Fingerprints(all) => Fingerprint::encode_all(&all, &mut again),
+                            Record::History(history) => history.encode(&mut again),
+                            Record::Kept(kept) => kept.encode(&mut again),
+                            Record::Branch(branch) => branch.encode(&mut again),
+                            Record::Change(left_ms, change) => change.encode(left_ms, &mut again),
+        Record::Clocks(clocks) => clocks.encode(&mut again),
+                            Record::Imported(imported) => imported.encode(&mut again),
+    Record::Archive(archive) => archive.encode(&mut again),
+                            Record::Key(lease, key) => key.encode(lease, &mut again),
+                            Record::Lease(lease) => lease.encode(&mut again),
+                            Record::Claim(claim) => claim.encode(&mut again),
+                            Record::User(user) => user.encode(&mut again),
+                            Record::LimitedName(name) => name.encode(&mut again),
+                            Record::RoleStart(start) => start.encode(&mut again),
+                        }
+                        // An announced address that equals the initial one may be included.
+                        // Everything else has only one encoding.
+                        prop_assert!(again == framed[..len] || code == 1);
                     }
-                    // An announced address that equals the initial one may be included. Everything
-                    // else has only one encoding.
-                    prop_assert!(again == framed[..len] || code == 1);
                 }
             }
-        }
 }

@@ -152,6 +152,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
     );
     compare!(Timings, raft::LogReport, crate::peer::StopReport, Measured, RoundTrip);
     compare!(crate::ClockNote, crate::BootTime);
+    compare!(crate::ArchiveOp<'_>, crate::ArchiveStatus);
     compare!(crate::ImportOp<'_>, crate::ImportedRevisions);
     compare!(Txn<'_>, Compare<'_>, Relation, Operand<'_>, Step<'_>, LeaseKeys);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);

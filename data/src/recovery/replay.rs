@@ -8,11 +8,13 @@ use super::Recovered;
 use super::reader::{corrupt, to_usize};
 use crate::error::{Damage, Inconsistency, OpenError};
 use crate::log::batch::{self, BatchFields, BatchHeader, BatchKind, LogEnd};
+use crate::log::retained::Retained;
 use crate::log::segment::{Place, SegmentName};
 use crate::snapshot::{SnapshotInfo, SnapshotMeta};
 
 /// Rebuilds the log from its batches.
-pub(super) struct Replay {
+#[derive(Debug)]
+pub(crate) struct Replay {
     pub(super) begin: LogStart,
     hard_state: HardState,
     pub(super) commit_index: Index,
@@ -24,7 +26,7 @@ pub(super) struct Replay {
 
 /// Where the log begins, as far as it is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LogStart {
+pub(crate) enum LogStart {
     /// The log begins after this entry, which is `i0/t0` or the one that a base batch names.
     After(EntryId),
     /// The start is unknown, because earlier segments were deleted and no batch was read yet.
@@ -53,7 +55,7 @@ impl LogStart {
 }
 
 impl Replay {
-    pub(super) fn new(begin: LogStart) -> Replay {
+    pub(crate) fn new(begin: LogStart) -> Replay {
         let hard_state = HardState::default();
         let commit_index = Index(0);
         Replay {
@@ -86,6 +88,30 @@ impl Replay {
         (Recovered { hard_state, commit_index, snapshot, base, entries, last_time_ms }, places)
     }
 
+    /// Returns the index before the first entry.
+    pub(crate) fn base_index(&self) -> Index {
+        self.begin.base_index()
+    }
+
+    /// Returns the id of the entry at `index`, if the log has it or is known to begin after it.
+    pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
+        let term = match index.0.checked_sub(self.base_index().0)? {
+            0 => self.begin.base_term()?,
+            count => self.entries.get(to_usize(count - 1))?.term,
+        };
+        Some(EntryId { index, term })
+    }
+
+    /// Returns the locations of the entries up to `last`.
+    pub(crate) fn retained_until(&self, last: Index) -> Retained {
+        let mut retained = Retained::default();
+        let entries = self.entries.iter().take_while(|entry| entry.index <= last);
+        for (entry, place) in entries.zip(&self.places) {
+            retained.push(entry.index, *place);
+        }
+        retained
+    }
+
     /// Determines where the log begins, once all of it is read. Returns whether the log contains
     /// the last entry of the newest snapshot, or begins right after it.
     pub(super) fn settle_base(
@@ -109,12 +135,7 @@ impl Replay {
                 self.begin = LogStart::Truncated(entry.index, Some(entry.term));
             }
         }
-        let held = match last.index.0.checked_sub(self.begin.base_index().0) {
-            Some(0) => self.begin.base_term(),
-            Some(count) => self.entries.get(to_usize(count - 1)).map(|entry| entry.term),
-            None => None,
-        };
-        Ok(held == Some(last.term) && last.term <= self.hard_state.term)
+        Ok(self.id_at(last.index) == Some(last) && last.term <= self.hard_state.term)
     }
 
     pub(super) fn log_end(&self) -> LogEnd {
@@ -128,7 +149,7 @@ impl Replay {
         self.entries.last().map_or(self.begin.base_term().unwrap_or_default(), |entry| entry.term)
     }
 
-    pub(super) fn batch(
+    pub(crate) fn batch(
         &mut self,
         segment: SegmentName,
         offset: u64,

@@ -9,7 +9,7 @@
 //!
 //! **Retention.** `retain` raises the base, too, but the entries can be read until `compact` drops
 //! them: see `log::retained`. Instead of deleting their segments, `trim_slice` makes `promised`
-//! name a later first segment. So a start takes them for leftovers, as every earlier version does.
+//! name a later first segment. So a start skips them, and earlier versions delete them.
 //!
 //! **Installation.** A snapshot from the leader replaces a log that does not have the snapshot's
 //! last entry. First the snapshot is completed, synced and renamed. Then a *base batch* makes the
@@ -276,7 +276,11 @@ impl Store {
     ///
     /// If `to` is beyond the newest snapshot or the written entries.
     pub fn compact(&mut self, to: Index) -> Result<(), StoreError> {
+        if to.next() < self.first_index() {
+            return self.ensure_not_poisoned();
+        }
         let needed_before = self.oldest_needed();
+        self.reindex = None;
         if to < self.base.index {
             self.retained.compact(to);
         } else {
@@ -288,7 +292,7 @@ impl Store {
     }
 
     /// Leaves the entries up to `to` on disk only for readers that are behind. They take no memory
-    /// of their own any more, and a restart drops them.
+    /// of their own any more. After a restart, see `begin_reindex`.
     ///
     /// # Panics
     ///
@@ -315,6 +319,17 @@ impl Store {
     /// Returns the disk space that the retained entries take.
     pub fn retained_bytes(&self) -> u64 {
         self.retained.size_from(Index(0)).disk_bytes
+    }
+
+    /// Returns the disk space that the retained entries after `index` take.
+    pub fn retained_bytes_after(&self, index: Index) -> u64 {
+        if index < self.base.index { self.retained.size_from(index.next()).disk_bytes } else { 0 }
+    }
+
+    /// Returns the lowest index to compact to so that the retained entries take at most `bytes_max`
+    /// on disk.
+    pub fn retained_start(&self, bytes_max: u64) -> Index {
+        self.retained.start_within(bytes_max).unwrap_or(self.base.index)
     }
 
     /// Forgets the places of the entries up to `to`, if they are still known.
@@ -511,6 +526,9 @@ impl Store {
 
     /// Returns the first segment that holds an uncompacted entry, or else the current segment.
     fn oldest_needed(&self) -> SegmentName {
+        if self.is_reindexing() {
+            return self.oldest;
+        }
         self.retained.first_segment().unwrap_or(self.oldest_placed())
     }
 
@@ -591,6 +609,7 @@ impl Store {
     /// Makes the log in memory empty, after `base`.
     pub(super) fn reset_log(&mut self, base: EntryId) {
         self.retained = Retained::default();
+        self.reindex = None;
         self.base = base;
         self.terms = Terms::new(base);
         self.places.clear();

@@ -36,6 +36,7 @@ pub(super) enum Purpose {
     },
     Snapshot(EntryId),
     Scrub,
+    Reindex,
 }
 
 /// The result of [`Store::start_snapshot_read`].
@@ -219,6 +220,11 @@ impl Store {
             Purpose::Scrub => {
                 let bytes = salvaged(self, result).map_err(failed)?;
                 self.check_scrubbed(&bytes, file_len).map_err(store_error(&path, "repair"))
+            }
+            Purpose::Reindex => {
+                let bytes = salvaged(self, result).map_err(failed)?;
+                self.continue_reindex(&bytes);
+                Ok(())
             }
             Purpose::Snapshot(last) => {
                 let newest = self.snapshot().filter(|newest| newest.meta.last == last);

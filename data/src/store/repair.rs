@@ -52,7 +52,7 @@ pub(crate) struct Repairs {
     /// The identity files that could not be rewritten because the disk was full.
     lacking_copies: Vec<&'static str>,
     /// Files of a damaged log, and segments that the last process has retained. They stay until the
-    /// new log reaches as far as a damaged one did.
+    /// new log reaches as far as a damaged one did, and until the reindexing has ended.
     pub(crate) set_aside: Vec<String>,
     /// Whether the files in `set_aside` may be deleted early, because the new log needs their disk
     /// space.
@@ -167,10 +167,11 @@ impl Store {
 
     pub(super) fn may_delete_set_aside(&self) -> bool {
         !self.repairs.set_aside.is_empty()
+            && !self.is_reindexing()
             && (self.repairs.is_space_needed || !self.is_below_floor())
     }
 
-    fn is_below_floor(&self) -> bool {
+    pub(super) fn is_below_floor(&self) -> bool {
         self.promised.floor.is_some()
     }
 

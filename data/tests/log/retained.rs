@@ -119,3 +119,51 @@ fn a_gap_among_the_segments_that_a_start_skips_is_no_damage() {
     })
     .expect("the disk is healthy");
 }
+
+/// Restarts the log of `retaining`, after `damage` has been done to its disk, and lets it reindex.
+fn reindexed(damage: impl FnOnce(&data::fake::FakeDisk)) -> (data::fake::FakeDisk, Store) {
+    let Log { disk, mut store, .. } = retaining();
+    store.record_reach().expect("the disk is healthy");
+    disk.crash_losing_all();
+    damage(&disk);
+    let (mut store, _) = Store::open(disk.clone(), &identity(), SMALL).expect("it opens");
+    store.begin_reindex();
+    while store.is_reindexing() {
+        trim(&mut store);
+        store.reindex_step().expect("the disk is healthy");
+    }
+    trim(&mut store);
+    (disk, store)
+}
+
+#[test]
+fn reindexing_finds_the_retained_entries_and_none_that_were_replaced() {
+    let (disk, mut store) = reindexed(|_| {});
+    assert_eq!(store.first_index(), Index(1));
+    for index in 2..LAST {
+        assert_eq!(store.entry(Index(index)).expect("it is intact"), entry_at(index), "{index}");
+    }
+    store.compact(Index(COVERED)).expect("the disk is healthy");
+    trim(&mut store);
+    assert!(segments_in_use(&disk).len() <= 2);
+    assert_undamaged(&mut store);
+}
+
+#[test]
+fn reindexing_ends_at_a_damaged_segment_and_deletes_the_earlier_ones() {
+    let (disk, mut store) = reindexed(|disk| disk.flip(&segments_in_use(disk)[3], 8 << 10, 4));
+    assert!((20..COVERED - 100).contains(&store.first_index().0), "{}", store.first_index());
+    for index in store.first_index().0..LAST {
+        assert_eq!(store.entry(Index(index)).expect("it is intact"), entry_at(index), "{index}");
+    }
+    assert!(disk.content(FIRST_SEGMENT).is_none());
+}
+
+#[test]
+fn the_newest_retained_entries_that_fit_into_a_budget_can_be_kept() {
+    let Log { mut store, .. } = retaining();
+    let bytes_max = store.retained_bytes() / 3;
+    store.compact(store.retained_start(bytes_max)).expect("the disk is healthy");
+    assert!((bytes_max * 9 / 10..=bytes_max).contains(&store.retained_bytes()));
+    assert_eq!(store.retained_start(0), Index(COVERED));
+}

@@ -1,17 +1,17 @@
 //! Tells the clusters of a target that were replaced from those that should still be archived.
 //!
-//! A cluster replaces at most one other: the last whose archive had ended when it began. It must
-//! have been restored or recovered, or else founded again with the same members.
+//! A cluster replaces at most one other: the last whose archive had ended when it began. Its id
+//! must show that both have the same lineage, as after a restore, a recovery, or a new founding
+//! with the same members.
 
 use std::collections::BTreeMap;
+
+use wire::limits::POSITION_EPOCH;
 
 use super::Catalog;
 use crate::limits::CLOCK_TOLERANCE_MS;
 use crate::name::Cluster;
-
-/// The start of 2026, in milliseconds since 1970. A restored or recovered cluster begins at the
-/// position that is the number of microseconds since then.
-const POSITION_EPOCH_MS: u64 = 1_767_225_600_000;
+use crate::time::millis;
 
 /// A position that only a restored or recovered cluster reaches.
 const RESTORED_POSITION_MIN: u64 = 10_000_000_000_000;
@@ -21,7 +21,6 @@ struct Life {
     cluster: Cluster,
     first_ms: u64,
     last_ms: u64,
-    is_restored: bool,
 }
 
 impl Life {
@@ -31,13 +30,14 @@ impl Life {
         let position = base.or(catalog.log_end()).unwrap_or_default().0;
         let is_restored = RESTORED_POSITION_MIN <= position;
         // Pruning moves the first time of an archive, but hardly this one.
-        let restored_ms = if is_restored { POSITION_EPOCH_MS + position / 1000 } else { u64::MAX };
+        let restored_ms =
+            if is_restored { millis(POSITION_EPOCH) + position / 1000 } else { u64::MAX };
         let first_ms = restored_ms.min(*times.first()?);
-        Some(Life { cluster: catalog.cluster, first_ms, last_ms: *times.last()?, is_restored })
+        Some(Life { cluster: catalog.cluster, first_ms, last_ms: *times.last()? })
     }
 
     fn may_replace(&self, earlier: &Life) -> bool {
-        (self.is_restored || self.cluster.id == earlier.cluster.id)
+        self.cluster.id.lineage() == earlier.cluster.id.lineage()
             && earlier.last_ms <= self.first_ms + CLOCK_TOLERANCE_MS
     }
 }
@@ -64,13 +64,17 @@ mod tests {
     use super::*;
     use crate::catalog::tests::{catalog, log};
 
+    /// The id of a cluster that was restored from the one with id 1.
+    const DESCENDANT: u128 = 7 << 32 | 1;
+
     /// A time in 2027, in seconds since 1970.
     const START_S: u64 = 1_800_000_000;
 
     /// Returns the archive of a cluster that was saved in these seconds after `START_S`, and that
     /// was restored at `restored_s`. Its origin is the first second.
     fn archive(id: u128, [first_s, last_s]: [u64; 2], restored_s: Option<u64>) -> Catalog {
-        let position = restored_s.map_or(1, |s| (1000 * (START_S + s) - POSITION_EPOCH_MS) * 1000);
+        let position =
+            restored_s.map_or(1, |s| (1000 * (START_S + s) - millis(POSITION_EPOCH)) * 1000);
         let mut catalog = catalog(&[first_s, last_s].map(|s| log(position, position, START_S + s)));
         catalog.cluster = Cluster { id: ClusterId(id), origin: first_s };
         catalog
@@ -81,13 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_replaced_only_by_one_that_is_restored_or_founded_again_after_its_end() {
+    fn a_cluster_is_replaced_only_by_one_that_is_restored_from_it_or_founded_again_after_its_end() {
         for (id, saved, restored_s, is_replaced) in [
-            (2, [200, 300], Some(190), true),
+            (DESCENDANT, [200, 300], Some(190), true),
+            (2, [200, 300], Some(190), false),
             (1, [200, 300], None, true),
             (2, [200, 300], None, false),
             (1, [50, 300], None, false),
-            (2, [200, 300], Some(50), false),
+            (DESCENDANT, [200, 300], Some(50), false),
         ] {
             let catalogs = [archive(1, [0, 100], None), archive(id, saved, restored_s)];
             assert_eq!(replaced(&catalogs) == [0], is_replaced, "{id} {saved:?} {restored_s:?}");
@@ -96,8 +101,9 @@ mod tests {
 
     #[test]
     fn a_restored_cluster_replaces_only_the_one_that_has_ended_last() {
-        let ended = [archive(1, [0, 50], None), archive(2, [10, 100], None)];
-        let catalogs = Vec::from_iter(ended.into_iter().chain([archive(3, [200, 300], Some(190))]));
+        let ended = [archive(1, [0, 50], None), archive(1, [10, 100], None)];
+        let catalogs =
+            Vec::from_iter(ended.into_iter().chain([archive(DESCENDANT, [200, 300], Some(190))]));
         assert_eq!(replaced(&catalogs), [10]);
     }
 }

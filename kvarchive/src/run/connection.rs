@@ -70,7 +70,7 @@ pub(super) fn find_cluster(
 /// it fails in any case.
 pub(super) fn fail_if_final(error: &ClerkError, is_patient: bool) -> Result<(), Failure> {
     let message = match error {
-        ClerkError::Denied { message } => format!("only an admin can read the log: {message}"),
+        ClerkError::Denied { message } => format!("cannot read the log: {message}"),
         ClerkError::Refused { endpoints, .. } if endpoints.iter().any(is_of_other_cluster) => {
             format!(
                 "{error}. If the cluster was restored or founded again, start the archiver again: \

@@ -285,7 +285,8 @@ impl<'a> Follower<'a> {
         let sealed = object::seal(*cluster, Name::Log(name), &content, encryption);
         let object = Object { name, len: sealed.object.len };
         state.lock().queued_bytes += object.len;
-        let queued = Queued { object, bytes: sealed.bytes.into() };
+        let entry_bytes = content.payload.len() as u64;
+        let queued = Queued { object, bytes: sealed.bytes.into(), entry_bytes };
         self.queue.send(queued).expect("the uploader runs as long as this thread");
     }
 

@@ -9,13 +9,14 @@ use raft::Index;
 
 use super::base_reader::BaseReader;
 use super::{Archiver, State, pause};
-use crate::catalog::Catalog;
 use crate::catalog::prune::Pruning;
 use crate::catalog::timeline::Timeline;
+use crate::catalog::{Base, Catalog};
 use crate::failure::{Exit, Failure};
 use crate::limits::{
-    BASE_ENTRIES_MAX, BASE_KEEP_ALIVE_INTERVAL, BASE_RETRY_PAUSE_MAX, POLL_INTERVAL,
-    PRUNE_INTERVAL_MAX, RETRY_PAUSE, REVIEW_PAUSE_FACTOR, REVIEW_PAUSE_MAX, idle_interval,
+    BASE_ENTRIES_MAX, BASE_ENTRIES_MIN, BASE_KEEP_ALIVE_INTERVAL, BASE_RETRY_PAUSE_MAX,
+    LOG_PER_CHEAP_BASE, POLL_INTERVAL, PRUNE_INTERVAL_MAX, RETRY_PAUSE, REVIEW_PAUSE_FACTOR,
+    REVIEW_PAUSE_MAX, idle_interval,
 };
 use crate::name::{BaseId, Name, Object, PartName};
 use crate::object::{self, Content, Sealed};
@@ -25,7 +26,8 @@ use crate::{log, time};
 pub(super) struct Keeper<'a> {
     archiver: &'a Archiver,
     base_interval: Duration,
-    base_entries: u64,
+    /// The numbers of entries after which a cheap base is taken, and any base.
+    base_entries: [u64; 2],
     /// The position from which a listing has the current base and the log after it, if it is known.
     first_needed: Option<Index>,
     /// The base that the last review has taken, with the number of gaps at that time.
@@ -41,7 +43,8 @@ impl<'a> Keeper<'a> {
         Keeper {
             archiver,
             base_interval: base_interval * permille / 1000,
-            base_entries: BASE_ENTRIES_MAX * u64::from(permille) / 1000,
+            base_entries: [BASE_ENTRIES_MIN, BASE_ENTRIES_MAX]
+                .map(|count| count * u64::from(permille) / 1000),
             first_needed: None,
             unconfirmed: None,
             prune_at: Instant::now(),
@@ -128,7 +131,22 @@ impl<'a> Keeper<'a> {
 
     fn current_base(&self, own: &Catalog, before: &State) -> Option<BaseId> {
         let is_new = |base: &BaseId| self.unconfirmed.is_some_and(|(new, _)| new == *base);
-        usable_bases(own, before).rfind(|base| is_new(base) || !self.is_outdated(*base))
+        let is_due = |base: &Base| self.is_outdated(base.id) || self.is_cheap_to_replace(base, own);
+        let current = usable_bases(own, before).rfind(|base| is_new(&base.id) || !is_due(base));
+        current.map(|base| base.id)
+    }
+
+    /// Returns whether so much log follows `base` that another base would add little to it.
+    fn is_cheap_to_replace(&self, base: &Base, own: &Catalog) -> bool {
+        let later = own.log.iter().filter(|object| base.id.position < object.name.last);
+        let base_len: u64 = base.parts.iter().map(|part| part.len).sum();
+        self.base_entries[0] <= self.entries_after(base.id.position)
+            && LOG_PER_CHEAP_BASE * base_len <= later.map(|object| object.len).sum()
+    }
+
+    /// Returns how many entries have been read after `position`.
+    fn entries_after(&self, position: Index) -> u64 {
+        self.archiver.state.lock().read_position.0.saturating_sub(position.0)
     }
 
     /// Updates what the metrics say of the archive.
@@ -148,8 +166,7 @@ impl<'a> Keeper<'a> {
     }
 
     fn is_outdated(&self, base: BaseId) -> bool {
-        let read_position = self.archiver.state.lock().read_position;
-        self.base_entries <= read_position.0.saturating_sub(base.position.0)
+        self.base_entries[1] <= self.entries_after(base.position)
             || time::millis(self.base_interval) <= time::now_ms().abs_diff(base.begun_ms)
     }
 
@@ -158,7 +175,8 @@ impl<'a> Keeper<'a> {
         loop {
             pause(POLL_INTERVAL);
             let has_gap = self.archiver.state.lock().gap_count != before.gap_count;
-            if has_gap || due <= Instant::now() || self.is_outdated(base) {
+            let has_grown = self.base_entries[0] / 4 <= self.entries_after(before.read_position);
+            if has_gap || has_grown || due <= Instant::now() || self.is_outdated(base) {
                 return;
             }
         }
@@ -250,8 +268,8 @@ impl<'a> Keeper<'a> {
 }
 
 /// Returns the bases from which the log leads to all that was uploaded `before`, oldest first.
-fn usable_bases(own: &Catalog, before: &State) -> impl DoubleEndedIterator<Item = BaseId> {
-    own.bases.iter().filter(|base| before.needed_position <= own.reach(base)).map(|base| base.id)
+fn usable_bases<'a>(own: &'a Catalog, before: &State) -> impl DoubleEndedIterator<Item = &'a Base> {
+    own.bases.iter().filter(|base| before.needed_position <= own.reach(base))
 }
 
 fn is_last_part(object: &Object) -> bool {

@@ -15,6 +15,8 @@ use crate::trouble::Trouble;
 pub(super) struct Queued {
     pub(super) object: Object<LogName>,
     pub(super) bytes: PutPayload,
+    /// The length of the object's entries.
+    pub(super) entry_bytes: u64,
 }
 
 /// Uploads the objects of the queue, until its sender is dropped.
@@ -35,6 +37,7 @@ pub(super) fn upload(archiver: &Archiver, queued: &Queued) -> Result<(), Failure
     let Object { name, len } = queued.object;
     let mut state = archiver.state.lock();
     state.queued_bytes -= len;
+    state.uploaded_bytes += queued.entry_bytes;
     state.needed_position = state.needed_position.max(name.last);
     state.uploaded_ms = name.time_ms.unwrap_or(state.uploaded_ms);
     state.update_restorable();

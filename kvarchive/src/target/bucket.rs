@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use object_store::azure::MicrosoftAzureBuilder;
+use object_store::aws::AmazonS3ConfigKey;
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -54,24 +55,30 @@ impl Bucket {
         Ok(Some(Bucket { service, name: name.to_owned(), folder }))
     }
 
-    /// Returns a client for the folder, with the settings in the environment. Its listings add to
-    /// `cold_files`.
-    pub(super) async fn open(&self, cold_files: ColdFiles) -> Result<Arc<dyn ObjectStore>, String> {
+    /// Returns a client for the folder, with the settings in the environment, and the endpoint or
+    /// account that they name. Its listings add to `cold_files`.
+    pub(super) async fn open(
+        &self,
+        cold_files: ColdFiles,
+    ) -> Result<(Arc<dyn ObjectStore>, Option<String>), String> {
         let retry = RetryConfig {
             backoff: BackoffConfig { max_backoff: BUCKET_PAUSE_MAX, ..BackoffConfig::default() },
             max_retries: usize::MAX,
             retry_timeout: BUCKET_RETRY_TIME,
         };
         let failed = |error: object_store::Error| with_causes(&error);
+        let mut server = None;
         let store: Arc<dyn ObjectStore> = match self.service {
             Service::S3 => {
                 let builder = aws::builder(cold_files).await?.with_bucket_name(&self.name);
+                server = builder.get_config_value(&AmazonS3ConfigKey::Endpoint);
                 Arc::new(builder.with_retry(retry).build().map_err(failed)?)
             }
             Service::Azure => {
                 let builder = MicrosoftAzureBuilder::from_env()
                     .with_http_connector(Transport::new(transport::client(None)?, cold_files))
                     .with_container_name(&self.name);
+                server = builder.get_config_value(&AzureConfigKey::AccountName);
                 Arc::new(builder.with_retry(retry).build().map_err(failed)?)
             }
             Service::Google => {
@@ -81,6 +88,16 @@ impl Bucket {
                 Arc::new(builder.with_retry(retry).build().map_err(failed)?)
             }
         };
-        Ok(Arc::new(PrefixStore::new(store, self.folder.clone())))
+        Ok((Arc::new(PrefixStore::new(store, self.folder.clone())), server))
+    }
+
+    /// Returns the URL of the folder, in one spelling.
+    pub(super) fn url(&self) -> String {
+        let scheme = match self.service {
+            Service::S3 => "s3",
+            Service::Azure => "az",
+            Service::Google => "gs",
+        };
+        format!("{scheme}://{}/{}", self.name, self.folder)
     }
 }

@@ -43,7 +43,7 @@ impl Target {
     pub(super) fn failure(&self, doing: Doing, error: &object_store::Error) -> Failure {
         let why = match &self.place {
             Place::Directory(_) => with_causes(error),
-            Place::Bucket(bucket) => explain(&with_causes(error), bucket.service, doing),
+            Place::Bucket(bucket, _) => explain(&with_causes(error), bucket.service, doing),
         };
         Exit::Target.with_message(format!("cannot {} {}: {why}", doing.verb(), self.shown))
     }

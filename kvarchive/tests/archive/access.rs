@@ -10,13 +10,13 @@ use crate::facts::{Item, text};
 use crate::writer::Writer;
 
 #[test]
-fn over_tls_only_an_admin_of_all_keys_can_archive() {
+fn over_tls_only_the_role_backup_or_an_admin_of_all_keys_can_archive() {
     let archive = Archive::unencrypted();
     let mut cluster = Cluster::prepare(1);
     let (host, _) = cluster.nodes[0].client_addr.split_once(':').unwrap();
     let script = format!(
         "kvnode certs init; kvnode certs node n1 {host}
-        for user in root reader app; do kvnode certs client $user; done"
+        for user in root reader app saver; do kvnode certs client $user; done"
     );
     archive.shell(&script).expect_code(0);
     let tls =
@@ -32,16 +32,21 @@ fn over_tls_only_an_admin_of_all_keys_can_archive() {
         "user grant reader write --all",
         "user add app",
         "user grant app admin app/",
+        "user add saver",
+        "user grant saver backup --all",
         "put secret 42",
     ] {
         cluster.kvcli(command.split(' ')).expect_code(0);
     }
 
     for user in ["client-reader", "client-app"] {
-        archive.start(&cluster, &tls(user)).expect_exit(5, "only an admin can read the log");
+        archive.start(&cluster, &tls(user)).expect_exit(5, "may not back up all keys");
     }
     assert!(archive.all_objects().is_empty());
     archive.catch_up(&cluster, &tls("client-root"));
+    let as_saver = archive.archiver_command("save", &cluster, &tls("client-saver"));
+    let saved = tests::CommandOutput::run(as_saver, b"").expect_code(0);
+    assert!(!saved.stderr.contains("warning"), "{saved}");
     assert_eq!(archive.extract("").unwrap().facts[&Item::Key("secret".to_owned())], "42");
 }
 

@@ -28,7 +28,15 @@ fn fill(archive: &Archive) -> (Writer, u64) {
         now_ms()
     });
     archiver.stop();
-    archive.catch_up(&cluster, "");
+    let archiver = archive.start(&cluster, "");
+    archive.wait_for_status("the cluster is idle", |status| status["idle_since"].is_string());
+    archiver.stop();
+    // Only a later object shows that one is missing, so the last must have no entry, not even a
+    // report.
+    let has_entries = |object: &PathBuf| position_in_name(object, 0) < position_in_name(object, 1);
+    for object in archive.objects("log").into_iter().rev().take_while(has_entries) {
+        fs::remove_file(object).unwrap();
+    }
     (writer, times_ms[1])
 }
 

@@ -1,4 +1,4 @@
-//! Clients write while nodes and archivers are killed and the bucket stalls. Then all machines are
+//! Clients write while nodes and archivers are killed and the bucket fails. Then all machines are
 //! lost, and the archive must give back what the clients saw.
 
 mod clients; // the writers
@@ -17,6 +17,7 @@ use tests::{Cluster, CommandOutput, host};
 use crate::archive::{Archive, Archiver, PAGE, shown, time_ms};
 use crate::bucket::Bucket;
 use crate::facts::{self, Backup};
+use crate::mock_bucket::{self, Kind, MockBucket};
 
 /// The environment variable that says for how many seconds faults are injected.
 /// `cargo xtask soak archive` sets it.
@@ -26,16 +27,30 @@ const SECONDS: &str = "KVRAFT_ARCHIVE_SECONDS";
 /// and half are positions.
 const MOMENTS: usize = 20;
 
+/// The longest time for which no archiver runs.
+const OUTAGE_MAX: Duration = Duration::from_mins(4);
+
 #[test]
 #[ignore = "full tier"]
 fn after_faults_and_the_loss_of_all_machines_extracted_backups_match_what_the_clients_saw() {
     if host::lacks("s3", "after_faults_and_the_loss_of_all_machines") {
         return;
     }
-    let seconds = std::env::var(SECONDS).map_or(20, |seconds| seconds.parse().expect(SECONDS));
-    let mut random = fastrand::Rng::with_seed(host::seed());
-    let mut site = Site::start(Duration::from_secs(seconds));
+    let bucket = Bucket::start();
+    check(Site::start(Archive::in_bucket(&bucket), Server::Real(bucket), 2));
+}
 
+#[test]
+#[ignore = "full tier"]
+fn a_single_archiver_leaves_no_gap_although_it_is_down_for_long_and_its_bucket_fails() {
+    let bucket = MockBucket::start();
+    let mut archive = bucket.archive();
+    archive.recipient = Some(archive.keygen("archive.key"));
+    check(Site::start(archive, Server::Mock(bucket), 1));
+}
+
+fn check(mut site: Site) {
+    let mut random = fastrand::Rng::with_seed(host::seed());
     let must_stop = AtomicBool::new(false);
     let clients = clients::prepare(&mut site.cluster, &mut random);
     site.start_what_is_down();
@@ -55,9 +70,10 @@ fn after_faults_and_the_loss_of_all_machines_extracted_backups_match_what_the_cl
 
     let status = site.archive.wait_for_status("status answers", |_| true);
     let writes: usize = recordings.iter().map(Recording::len).sum();
-    host::report(format!("{writes} writes in {seconds} s; the archive: {status}"));
+    host::report(format!("{writes} writes in {:?}; the archive: {status}", site.length));
+    assert_eq!(status["gaps"].as_array().unwrap().len(), 0);
     compare_random_moments(&site.archive, &status, &recordings, &mut random);
-    site.archive.read("verify", "--max-age 1d").expect_one_of(&[0, 7]);
+    site.archive.read("verify", "--max-age 1d").expect_code(0);
 
     let latest = restore_as_on_the_page(&site);
     recording::compare(&recordings, &latest, Moment::Position(latest.position));
@@ -83,31 +99,66 @@ enum Fault {
     KillAnyNode,
     KillAllNodes,
     KillArchiver,
-    KillBothArchivers,
+    KillAllArchivers,
+    /// All archivers stay down while the next faults come and go.
+    LoseArchivers,
     StallBucket,
+    ThrottleBucket,
+    /// The bucket refuses all uploads.
+    CloseBucket,
 }
 
-/// The deployment under test: three nodes with default settings, and two archivers that share a
-/// bucket.
+/// The server of the bucket. A real one can only stall.
+enum Server {
+    Real(Bucket),
+    Mock(MockBucket),
+}
+
+impl Server {
+    fn inject(&self, fault: Fault) {
+        match self {
+            Server::Real(bucket) => bucket.stall(),
+            Server::Mock(bucket) => bucket.fail(move |request| match fault {
+                Fault::ThrottleBucket => Some(mock_bucket::Fault::Error(503, "SlowDown")),
+                Fault::CloseBucket => (request.kind == Kind::Put)
+                    .then_some(mock_bucket::Fault::Error(403, "AccessDenied")),
+                _ => Some(mock_bucket::Fault::Silence),
+            }),
+        }
+    }
+
+    fn heal(&self) {
+        match self {
+            Server::Real(bucket) => bucket.resume(),
+            Server::Mock(bucket) => bucket.heal(),
+        }
+    }
+}
+
+/// The deployment under test: three nodes with default settings, and archivers that share a bucket.
 struct Site {
     cluster: Cluster,
     archivers: Vec<Archiver>,
     archive: Archive,
-    bucket: Bucket,
+    bucket: Server,
+    archiver_count: usize,
+    /// When the last long outage of the archivers ends, or has ended.
+    outage_end: Option<Instant>,
     /// How long the faults go on.
     length: Duration,
 }
 
 impl Site {
-    /// Starts the nodes and the bucket, but no archiver yet.
-    fn start(length: Duration) -> Site {
+    /// Starts the nodes, but no archiver yet.
+    fn start(archive: Archive, bucket: Server, archiver_count: usize) -> Site {
+        let seconds = std::env::var(SECONDS).map_or(20, |seconds| seconds.parse().expect(SECONDS));
+        let length = Duration::from_secs(seconds);
         let mut cluster = Cluster::prepare(3);
         cluster.run_args.clear();
         cluster.start_all();
         cluster.wait_healthy();
-        let bucket = Bucket::start();
-        let archive = Archive::in_bucket(&bucket);
-        Site { cluster, archivers: Vec::new(), archive, bucket, length }
+        let archivers = Vec::new();
+        Site { cluster, archivers, archive, bucket, archiver_count, outage_end: None, length }
     }
 
     fn start_what_is_down(&mut self) {
@@ -118,7 +169,7 @@ impl Site {
             clients::token_file(&self.cluster, "root").display(),
             (self.length.as_secs() / 10).max(5),
         );
-        while self.archivers.len() < 2 {
+        while self.archivers.len() < self.archiver_count && self.outage_end < Some(Instant::now()) {
             self.archivers.push(Archiver::spawn(self.archive.run_command(&self.cluster, &args)));
         }
         self.cluster.wait_healthy();
@@ -133,8 +184,11 @@ impl Site {
             Fault::KillAnyNode,
             Fault::KillAllNodes,
             Fault::KillArchiver,
-            Fault::KillBothArchivers,
+            Fault::KillAllArchivers,
+            Fault::LoseArchivers,
             Fault::StallBucket,
+            Fault::ThrottleBucket,
+            Fault::CloseBucket,
         ];
         let mut is_replaced = false;
         let mut fault_count = 0;
@@ -151,7 +205,7 @@ impl Site {
                 let lasts = Duration::from_millis(random.u64(..longest_ms)).min(self.length / 10);
                 println!("{:.1?}: {pair:?} for {lasts:?}", began.elapsed());
                 let_pass(lasts);
-                self.bucket.resume();
+                self.bucket.heal();
                 self.start_what_is_down();
                 let_pass(Duration::from_millis(random.u64(..3000)));
                 if !is_replaced && self.length / 2 < began.elapsed() {
@@ -160,6 +214,8 @@ impl Site {
                 }
             }
         }
+        self.outage_end = None;
+        self.start_what_is_down();
         host::report(format!("{fault_count} faults, and one member was replaced"));
     }
 
@@ -172,8 +228,19 @@ impl Site {
                 random.shuffle(&mut self.archivers);
                 self.kill_archivers(1);
             }
-            Fault::KillBothArchivers => self.kill_archivers(2),
-            Fault::StallBucket => self.bucket.stall(),
+            Fault::KillAllArchivers => self.kill_archivers(2),
+            Fault::LoseArchivers => {
+                let outage = (self.length / 4).min(OUTAGE_MAX);
+                // The archivers get as much time to work.
+                if self.outage_end.is_none_or(|end| outage < end.elapsed()) {
+                    self.outage_end = Some(Instant::now() + outage);
+                    println!("no archiver for {outage:?}");
+                    self.kill_archivers(2);
+                }
+            }
+            Fault::StallBucket | Fault::ThrottleBucket | Fault::CloseBucket => {
+                self.bucket.inject(fault);
+            }
         }
     }
 
@@ -207,8 +274,8 @@ impl Site {
 }
 
 /// Extracts backups of random moments in the archive, and compares them with the recordings.
-/// `extract` may refuse a moment only if `status` lists it in a gap or, for a time, in a range that
-/// can be restored only by position.
+/// `extract` may refuse a moment only if it is a time, and `status` lists it in a range that can be
+/// restored only by position.
 fn compare_random_moments(
     archive: &Archive,
     status: &Value,
@@ -236,8 +303,7 @@ fn compare_random_moments(
                 compared_count += 1;
             }
             Err(ran) => {
-                let mut holes =
-                    ranges("gaps").iter().chain(ranges("untimed").iter().filter(|_| is_time));
+                let mut holes = ranges("untimed").iter().filter(|_| is_time);
                 let is_announced = holes.any(|hole| {
                     measure(&hole["from"]) < Some(drawn)
                         && measure(&hole["to"]).is_none_or(|to| drawn < to)

@@ -5,10 +5,12 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, wait_until};
 
 use crate::archive::{Archive, Archiver, Metrics, now_ms, position_in_name, shown, time_ms};
+use crate::retention::{forget, known_archives};
 use crate::writer::Writer;
 
 /// Writes filler values until log compaction on the cluster's only node has deleted the entry at
-/// `position`. Calls `after_write` with the position of each write.
+/// `position`, for which it must forget its archives. Calls `after_write` with the position of each
+/// write.
 pub(crate) fn write_until_dropped(
     cluster: &Cluster,
     writer: &Writer,
@@ -16,6 +18,9 @@ pub(crate) fn write_until_dropped(
     after_write: impl Fn(u64),
 ) {
     while cluster.status().number("n1", "first_log_index").unwrap() <= position {
+        for archive in known_archives(cluster) {
+            forget(cluster, &archive);
+        }
         after_write(writer.fill(200_000));
     }
 }

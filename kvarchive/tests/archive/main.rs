@@ -10,9 +10,11 @@ mod gaps; // archivers that are stopped or killed, and how one notices
 mod mock_bucket; // a bucket in memory, with faults
 mod moments; // finding and extracting a moment
 mod pruning; // `kvarchive prune`
+mod retention; // the log that the nodes keep for an archive
 mod saving; // `kvarchive save`, and signals
 mod services; // the rules and faults of S3, Azure and Google
 mod successors; // clusters that are restored, founded again, or rolled back
 mod targets; // targets that refuse, stall or are full, and pruning
+mod undo; // `kvcli revert --archive`
 mod verdicts; // what `status` and the metrics call restorable
 mod writer; // a client that knows the keys of each position

@@ -76,7 +76,8 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
             .iter()
             .filter_map(scrub_summary)
             .chain(election_timeouts(&overview))
-            .chain(members_that_avoid_leading(&overview));
+            .chain(members_that_avoid_leading(&overview))
+            .chain(super::archives::summaries(&overview));
         for line in notes {
             let _ = writeln!(std::io::stderr(), "{line}");
         }

@@ -80,8 +80,8 @@ pub(crate) enum UserCommand {
 pub(crate) struct RoleArgs {
     /// The user.
     pub(crate) name: String,
-    /// Each role includes the ones before it. An admin can give roles for these keys; with --all
-    /// also change users, members and the level.
+    /// `write` includes `read`. An admin may do all, and give roles for these keys; with --all also
+    /// change users, members and the level. `backup` may only take backups and feed an archive.
     pub(crate) role: RoleName,
     /// The prefix of the keys.
     #[arg(value_parser = OsStringValueParser::new().try_map(parse_prefix))]
@@ -96,6 +96,7 @@ pub(crate) enum RoleName {
     Read,
     Write,
     Admin,
+    Backup,
 }
 
 /// Parses the prefix of a role. An empty prefix is refused, because it may come from an unset
@@ -288,12 +289,16 @@ fn role(args: &RoleArgs) -> Role {
         RoleName::Read => Role::Read,
         RoleName::Write => Role::Write,
         RoleName::Admin => Role::Admin,
+        RoleName::Backup => Role::Backup,
     }
 }
 
 fn prefix(args: &RoleArgs) -> Result<&[u8], Failure> {
     match &args.prefix {
-        None if !args.all => {
+        Some(_) if role(args) == Role::Backup => {
+            Err(Failure::Usage("a backup has all keys: say --all instead of a prefix".to_owned()))
+        }
+        None if !args.all && role(args) != Role::Backup => {
             Err(Failure::Usage("for which keys? Add a PREFIX, or --all".to_owned()))
         }
         prefix => Ok(prefix.as_deref().unwrap_or_default().as_bytes()),

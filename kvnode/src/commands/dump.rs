@@ -241,6 +241,9 @@ impl<W: Write> Printer<W> {
             snapshot::Record::Clocks(clocks) => {
                 self.line(format!("    {} earlier periods of the wall clock", clocks.periods.len()))
             }
+            snapshot::Record::Archive(archive) => {
+                self.line(format!("    archive {} up to {}", archive.id, archive.position))
+            }
             snapshot::Record::Imported(revisions) => {
                 self.line(format!("    {}", imported(revisions)))
             }
@@ -499,6 +502,10 @@ fn operation(op: &Op<'_>) -> String {
         }
         Op::History(HistoryOp::SetBudget { bytes }) => format!("keep {bytes} bytes of history"),
         Op::History(HistoryOp::SetAge { age_ms }) => format!("keep {age_ms} ms of history"),
+        Op::Archive(wire::ArchiveOp::Report { id, position, .. }) => {
+            format!("archive {id} reaches {position}")
+        }
+        Op::Archive(wire::ArchiveOp::Forget { id }) => format!("forget archive {id}"),
         Op::Import(wire::ImportOp::Key { key, modified, .. }) => {
             format!("import {} of revision {}", bytes(key), modified.0)
         }

@@ -7,12 +7,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raft::Index;
+use wire::limits::POSITION_EPOCH;
 
 use crate::exit::{Exit, Failure};
-
-/// The start of the year 2026 as Unix time. A restored or recovered cluster starts at the log
-/// position that equals the microseconds since then.
-const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
 /// The highest log position at which a restored or recovered cluster may start. It leaves as many
 /// positions again below 2^53, where numbers in JSON stop being exact. The clock reaches it in the
@@ -54,7 +51,7 @@ pub(crate) fn choose(given: Option<u64>, last: Index, made: Duration) -> Result<
 /// how long to wait until the clock, in microseconds since 2026, has reached that number. Returns
 /// `None` if the clock must be wrong.
 fn by_clock(now: Duration, last: Index, made: Duration) -> Option<(Index, Duration)> {
-    let clock = u64::try_from(now.checked_sub(EPOCH)?.as_micros()).ok()?;
+    let clock = u64::try_from(now.checked_sub(POSITION_EPOCH)?.as_micros()).ok()?;
     let position = clock.max(last.0.checked_add(GAP_MIN)?);
     let is_possible = last.0 < clock && made <= now + CLOCK_TOLERANCE && position <= POSITION_MAX;
     is_possible.then(|| (Index(position), Duration::from_micros(position - clock)))
@@ -79,7 +76,7 @@ mod tests {
     fn a_restored_cluster_takes_its_first_log_index_from_the_clock_if_that_is_plausible() {
         let second = Duration::from_secs(1);
         let none = Duration::ZERO;
-        let now = EPOCH + 9 * second;
+        let now = POSITION_EPOCH + 9 * second;
         assert_eq!(by_clock(now, Index(7), now + CLOCK_TOLERANCE), Some((Index(9_000_000), none)));
         assert_eq!(by_clock(now, Index(8_500_000), none), Some((Index(9_500_000), second / 2)));
         for (now, last, made) in [

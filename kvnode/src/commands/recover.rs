@@ -170,7 +170,7 @@ fn make_cluster(
             .and_then(|()| trace.flush())
             .or_exit(Exit::Io, || "cannot write to --apply-trace".to_owned())?;
     }
-    let new = only_member(old.node, name, address)?;
+    let new = only_member(old.cluster_id, old.node, name, address)?;
     let last = survivor.state.last_applied();
     let changed = Duration::from_millis(survivor.last_change_ms());
     let position = first_position::choose(args.position, last.index, changed)?;
@@ -195,14 +195,15 @@ fn make_cluster(
     Ok(())
 }
 
-/// Returns the identity of the only member of a new cluster.
+/// Returns the identity of the only member of a new cluster, made from the data of `old`.
 pub(crate) fn only_member(
+    old: ClusterId,
     node: NodeId,
     name: &str,
     address: &Address,
 ) -> Result<Identity, Failure> {
     Ok(Identity {
-        cluster_id: ClusterId(random_id()?),
+        cluster_id: old.descendant(random_id()?),
         node,
         name: name.to_owned(),
         disk_id: DiskId(random_id()?),

@@ -38,7 +38,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     if let Some(token) = admin {
         survivor.state.users.set_admin(token);
     }
-    let new = only_member(NodeId(1), name, address)?;
+    let new = only_member(summary.cluster_id, NodeId(1), name, address)?;
     let cannot_write = || format!("cannot write to {}", dir.display());
     File::create(dir.join(RESTORING))
         .and_then(|_| disk.sync_dir(""))

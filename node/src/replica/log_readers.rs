@@ -1,8 +1,8 @@
 //! Reads log entries for archivers (`kvarchive`), which fetch them as clients.
 //!
 //! An archiver that keeps up is served from memory. One that is behind gets no entries at first,
-//! and finds them in memory when it asks again. The log is never kept on disk for an archiver, so a
-//! stalled one cannot fill the disk.
+//! and finds them in memory when it asks again. `snapshots::compaction` decides how long they stay
+//! on disk.
 
 use data::StoreError;
 use raft::Index;
@@ -46,8 +46,8 @@ impl LogReaders {
 
 impl Replica {
     /// Returns the encoded entries after `after` and up to `last`, as many as fit into one reply.
-    /// The result is empty if they are only on disk so far. Returns `None` if this node no longer
-    /// has the first of them, or has found it damaged.
+    /// The result is empty if they are only on disk so far, or may be. Returns `None` if this node
+    /// no longer has the first of them, or has found it damaged.
     pub(crate) fn read_log(
         &mut self,
         after: Index,
@@ -55,6 +55,9 @@ impl Replica {
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let in_memory = self.store.in_memory();
         let first = after.next();
+        if first < self.store.first_index() && self.store.is_reindexing() {
+            return Ok(Some(Vec::new()));
+        }
         let must_read = first <= last && !in_memory.contains(first);
         if first <= last && first < self.store.first_index()
             || must_read && self.store.is_unreadable_from(first)

@@ -36,6 +36,8 @@ enum Job {
     Scrub,
     /// Reading for followers and archivers that are behind.
     CatchUp,
+    /// Finding the retained entries again after a start.
+    Reindex,
 }
 
 /// The part of the disk's time that some jobs may take together.
@@ -216,13 +218,16 @@ impl Replica {
             Job::CatchUp => {
                 self.next_reader().map(|reader| urgent_or(self.is_overdue(reader), Share::Half))
             }
+            Job::Reindex => store.is_reindexing().then_some(Share::Half),
         }
     }
 
     /// Starts a step of a job. Returns false if the job has found nothing that it can do.
     fn try_step(&mut self, job: Job, share: Share, state: &State) -> Result<bool, StoreError> {
         let began_us = self.clock.now_us;
-        if matches!(job, Job::Reach | Job::Prepare | Job::Scrub) && self.store.lacks_descriptors() {
+        if matches!(job, Job::Reach | Job::Prepare | Job::Scrub | Job::Reindex)
+            && self.store.lacks_descriptors()
+        {
             return Ok(false);
         }
         if matches!(job, Job::Segment | Job::Prepare) {
@@ -245,6 +250,7 @@ impl Replica {
             Job::Segment => store.segment_step()?,
             Job::Prepare => store.prepare_slice().map(|()| store.is_busy() || !store.no_space())?,
             Job::Scrub => self.scrub_step().map(|()| true)?,
+            Job::Reindex => store.reindex_step().map(|()| true)?,
             Job::CatchUp => self.read_for_next_reader().map(|()| true)?,
         };
         self.scheduler.step_count += 1;

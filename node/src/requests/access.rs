@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use raft::{Index, Raft};
 use wire::{
-    BusyReason, CertifiedName, Compare, Condition, Credentials, DecodedOp, LeaseId, LeaseOp,
-    LockOp, Op, Query, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
+    ArchiveOp, BusyReason, CertifiedName, Compare, Condition, Credentials, DecodedOp, LeaseId,
+    LeaseOp, LockOp, Op, Query, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
 };
 
 use super::request_id::{Caller, RequestId};
@@ -94,7 +94,11 @@ impl Missing {
                 return "another user has begun this write: resume it as that user".to_owned();
             }
         };
-        let verb = if role == Role::Admin { "administer" } else { role.name() };
+        let verb = match role {
+            Role::Admin => "administer",
+            Role::Backup => "back up",
+            Role::Read | Role::Write => role.name(),
+        };
         match name {
             "" => format!(
                 "only users may {verb} {keys}, and this client is not a user: it needs the token \
@@ -168,9 +172,9 @@ impl<'a> Access<'a> {
                 self.need_claim(user, name, *token)
             }
             Query::Users if self.is_setting_up(user) => Ok(()),
-            Query::Users | Query::Backup { .. } => need(user, Role::Admin, b""),
-            // These also hold the values that were overwritten or deleted.
-            Query::Base | Query::Log { .. } => need(user, Role::Admin, b""),
+            Query::Users => need(user, Role::Admin, b""),
+            // The last two also hold the values that were overwritten or deleted.
+            Query::Backup { .. } | Query::Base | Query::Log { .. } => need(user, Role::Backup, b""),
         }
     }
 
@@ -189,7 +193,8 @@ impl<'a> Access<'a> {
             Op::User(_) if self.is_setting_up(user) => Ok(()),
             Op::User(change) => need(user, Role::Admin, change.prefix()),
             Op::History(_) | Op::Lease(LeaseOp::Import { .. }) => need(user, Role::Admin, b""),
-            Op::Import(_) => need(user, Role::Admin, b""),
+            Op::Import(_) | Op::Archive(ArchiveOp::Forget { .. }) => need(user, Role::Admin, b""),
+            Op::Archive(ArchiveOp::Report { .. }) => need(user, Role::Backup, b""),
             Op::Txn { .. } => {
                 let empty = Txn::default();
                 let txn = op.txn().unwrap_or(&empty);

@@ -324,6 +324,10 @@ fn operation(op: &Op<'_>) -> Operation {
         Op::Import(wire::ImportOp::Finish(revisions)) => {
             of("import finish", format!("revision {}", revisions.first.0))
         }
+        Op::Archive(wire::ArchiveOp::Report { id, position, .. }) => {
+            of("archive report", format!("{id} at position {}", position.0))
+        }
+        Op::Archive(wire::ArchiveOp::Forget { id }) => of("archive forget", id.to_string()),
         Op::Txn { .. } => Operation { name: "txn", ..Operation::default() },
     }
 }

@@ -422,8 +422,8 @@ impl Node {
     }
 }
 
-/// Returns whether an operation cannot grow the data. Changes of users count as such, because they
-/// have a small limit of their own.
+/// Returns whether an operation cannot grow the data. Changes of users and archives count as such,
+/// because they have small limits of their own.
 fn only_deletes(op: &DecodedOp<'_>) -> bool {
     match op.op() {
         Op::Key { write, .. } => write.traits().deletes,
@@ -433,6 +433,7 @@ fn only_deletes(op: &DecodedOp<'_>) -> bool {
             Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. })
                 | Op::Lock(LockOp::Release { .. })
                 | Op::History(_)
+                | Op::Archive(_)
                 | Op::User(_)
         ),
     }

@@ -114,7 +114,7 @@ impl Keyspace {
             Op::Lock(op) => self.change_lock(index, time_ms, op),
             Op::History(op) => self.change_history(op),
             Op::Import(op) => self.import(op).unwrap_or_else(Into::into),
-            Op::User(_) => unreachable!("users are not keys"),
+            Op::User(_) | Op::Archive(_) => unreachable!("users and archives are not keys"),
         };
         Written { outcome, position: index }
     }

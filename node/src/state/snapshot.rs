@@ -11,6 +11,7 @@ use wire::snapshot::{
 };
 
 use super::State;
+use super::archives::Archives;
 use super::history::History;
 use super::history::snapshot::HistoryEncoder;
 use super::idempotency::IdempotencyKeys;
@@ -59,7 +60,8 @@ impl StateEncoder {
         let digest = state.digest_with(history.digest());
         let position = state.position.last.index;
         let history = HistoryEncoder::begin(history);
-        let State { keyspace, sessions, idempotency_keys, members, users, level, .. } = state;
+        let State { keyspace, sessions, idempotency_keys, members, users, archives, level, .. } =
+            state;
         let head = SnapshotHead {
             digest,
             horizon: sessions.horizon(),
@@ -79,6 +81,7 @@ impl StateEncoder {
             for horizon in sessions.horizons() {
                 horizon.encode(out);
             }
+            archives.encode(out);
         });
         let tables = std::iter::once(of_users)
             .chain(sessions.records())
@@ -168,6 +171,7 @@ pub(crate) struct Loading {
     partial: Vec<u8>,
     head: Option<SnapshotHead>,
     users: Users,
+    archives: Archives,
     sessions: Sessions,
     idempotency_keys: IdempotencyKeys,
     keyspace: Keyspace,
@@ -242,6 +246,10 @@ impl Loading {
                     false => Err(SnapshotContentError::Order),
                 }
             }
+            (Record::Archive(archive), Some(_)) => {
+                self.archives.restore(archive);
+                Ok(())
+            }
             (Record::KeyUsage(usage), Some(_)) => {
                 self.idempotency_keys.restore_usage(usage);
                 Ok(())
@@ -304,6 +312,7 @@ impl Loading {
             partial,
             head,
             mut users,
+            archives,
             sessions,
             idempotency_keys,
             keyspace,
@@ -324,6 +333,7 @@ impl Loading {
             idempotency_keys,
             members,
             users,
+            archives,
             level: head.level,
             position,
             ..State::default()

@@ -548,6 +548,54 @@ fn only_an_admin_may_import_a_lease_and_only_the_writers_of_its_keys_may_use_it(
 }
 
 #[test]
+fn only_the_role_backup_and_admins_may_make_the_nodes_keep_their_log() {
+    let mut world = World::of_two_users();
+    let id = wire::ArchiveId(1);
+    let report =
+        wire::ArchiveOp::Report { id, position: raft::Index(1), age_ms: None, target: b"" };
+    let [report, forget] = [report, wire::ArchiveOp::Forget { id }].map(Op::Archive);
+    let grant = |name, role, prefix| Op::User(UserOp::Grant { name, role, prefix });
+    world.done(ADMIN, grant("other", Role::Write, b""));
+    world.done(ADMIN, grant("other", Role::Admin, b"b"));
+    assert!(is_denied(&world.answer(OTHER, report)));
+    assert!(matches!(
+        world.answer(OTHER, grant("other", Role::Backup, b"b")),
+        Reply::Rejected { .. }
+    ));
+    assert!(is_denied(&world.answer(OTHER, grant("other", Role::Backup, b""))));
+    assert_eq!(grant("user", Role::Backup, b"").decoded().level(), wire::LEVEL_0_5);
+    world.done(ADMIN, grant("user", Role::Backup, b""));
+    world.done(USER, report);
+    assert!(is_denied(&world.answer(USER, forget)));
+    assert_eq!(world.node.status().setup.archives.len(), 1);
+    world.done(ADMIN, forget);
+    assert_eq!(world.node.status().setup.archives, []);
+}
+
+#[test]
+fn the_role_backup_allows_backups_and_the_log_but_no_change_of_keys_or_users() {
+    let mut world = World::new();
+    world.done(ADMIN, Op::User(UserOp::Grant { name: "user", role: Role::Backup, prefix: b"" }));
+    let mut is_allowed = |query| {
+        let replies = world.ask(USER, wire::Request::Read(query));
+        !is_denied(&replies[0].2)
+    };
+    let allowed = [Query::Backup { part: 0 }, Query::Base, Query::Log { after: None }];
+    assert!(allowed.into_iter().all(&mut is_allowed));
+    assert!(!is_allowed(Query::Users));
+    for op in [
+        Op::put(b"a", b""),
+        Op::delete(b"a"),
+        Op::Lease(LeaseOp::Grant { ttl_ms: 60_000 }),
+        Op::User(UserOp::Add { name: "new" }),
+        Op::User(UserOp::Grant { name: "user", role: Role::Read, prefix: b"a" }),
+        Op::History(wire::HistoryOp::Compact { position: 1, keep_changes: false }),
+    ] {
+        assert!(is_denied(&world.answer(USER, op)), "{op:?}");
+    }
+}
+
+#[test]
 fn only_an_admin_of_all_keys_may_choose_the_revisions_of_a_key() {
     let mut world = World::of_two_users();
     let created = raft::Index(1);

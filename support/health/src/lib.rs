@@ -2,6 +2,8 @@
 //! `kvnode_finding` all call [`findings`]; the status page and an alert read that metric. So they
 //! cannot disagree.
 
+mod archives; // the archives that are too old
+
 use std::fmt;
 
 use wire::client::status::{Measured, NodeStatus};
@@ -559,6 +561,13 @@ pub fn findings(node: &NodeStatus, context: Context<'_>) -> Vec<Finding> {
              limited to {mib}MiB by {limited_by}"
         );
         add(&SHORT_HISTORY, Some(text));
+    }
+
+    // All members know the same archives, so one of them reports them.
+    if node.leader == Some(node.id) {
+        for text in setup.archives.iter().filter_map(archives::describe_if_old) {
+            add(&archives::OLD_ARCHIVE, Some(text));
+        }
     }
 
     // Memory is nearly full above four fifths, and full once the largest write no longer fits.

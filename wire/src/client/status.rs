@@ -160,6 +160,26 @@ encoded! {
         pub integrity: LogIntegrity as Later<LogIntegrity>,
         /// Whether the node is held up by its disk.
         pub disk: DiskStatus as Later<DiskStatus>,
+        /// The archives that the cluster knows, by id.
+        pub archives: Vec<ArchiveStatus> as Later<Vec<ArchiveStatus>>,
+    }
+
+    /// An archive, as its archivers have reported it.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct ArchiveStatus {
+        /// The archive's id.
+        pub id: crate::ArchiveId,
+        /// The archive's directory or bucket, as text for people.
+        pub target: String as Explanation,
+        /// The log position after which the nodes keep the log for the archive.
+        pub position: Index,
+        /// The milliseconds of cluster time since the last moment that can be restored, or else
+        /// since the first report.
+        pub age_ms: u64,
+        /// Whether any report has had a moment that can be restored.
+        pub is_restorable: bool,
+        /// The disk space of the log that this node retains after `position`, in bytes.
+        pub retained_bytes: u64,
     }
 
     /// The ways in which a node may be held up by its disk.
@@ -462,6 +482,14 @@ mod tests {
                 },
                 integrity: LogIntegrity::default(),
                 disk: DiskStatus { stalled_ms: 6, is_aio_refused: true },
+                archives: vec![ArchiveStatus {
+                    id: crate::ArchiveId(7),
+                    target: "t".into(),
+                    position: Index(8),
+                    age_ms: 9,
+                    is_restorable: true,
+                    retained_bytes: 10,
+                }],
             },
         }
     }
@@ -496,7 +524,8 @@ mod tests {
                 0100000000000000 feffffffffffffff 0300000000000000 # details
                 01 0400000000000000 0500000000000000 01 00 00
                 00 00 00 # integrity
-                0600000000000000 01 # disk"
+                0600000000000000 01 # disk
+                0100 07000000 0100 74 0800000000000000 0900000000000000 01 0a00000000000000"
             );
             let mut out = Vec::new();
             status(role).encode(&mut out);
@@ -516,7 +545,7 @@ mod tests {
         let mut bytes = Vec::new();
         status(RoleName::Leader).encode(&mut bytes);
         for len in 0..bytes.len() {
-            let lacks_only_details = [56, 12, 9].map(|rest| bytes.len() - rest).contains(&len);
+            let lacks_only_details = [90, 46, 43, 34].map(|rest| bytes.len() - rest).contains(&len);
             assert_eq!(NodeStatus::decode(&bytes[..len]).is_ok(), lacks_only_details, "{len}");
         }
         bytes.extend_from_slice(b"and more");

@@ -1,5 +1,6 @@
 //! An operation together with its decoded transaction.
 
+use super::user::{Role, UserOp};
 use std::collections::BTreeSet;
 
 use crate::{
@@ -72,7 +73,11 @@ impl<'a> DecodedOp<'a> {
     /// Returns the lowest feature level at which a cluster may use the operation.
     pub fn level(&self) -> u16 {
         let mut level = match self.op {
-            Op::Import(_) => LEVEL_0_5,
+            Op::Import(_) | Op::Archive(_) => LEVEL_0_5,
+            Op::User(
+                UserOp::Grant { role: Role::Backup, .. }
+                | UserOp::Revoke { role: Role::Backup, .. },
+            ) => LEVEL_0_5,
             Op::Lease(LeaseOp::Import { .. }) => LEVEL_0_4,
             _ => LEVEL_MIN,
         };

@@ -195,7 +195,7 @@ encoded! {
         } = 7,
     }
 
-    /// A user's level of access to some keys. Each role includes the ones before it.
+    /// A user's level of access to some keys. See [`Role::includes`].
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub enum Role {
         /// May read and watch the keys.
@@ -205,6 +205,9 @@ encoded! {
         /// May also grant and revoke roles for the keys. An admin of all keys may change users,
         /// members and the cluster's feature level, too.
         Admin = 3,
+        /// May take backups and feed an archive, and nothing else. It is only for all keys, and
+        /// needs level 7.
+        Backup = 4,
     }
 
     /// A role that a user has for the keys with a prefix.
@@ -308,6 +311,9 @@ impl<'a> UserOp<'a> {
         if self.prefix().len() > KEY_LEN_MAX {
             return Err(RejectedReason::KeyTooLong);
         }
+        if matches!(self, UserOp::Grant { role: Role::Backup, prefix: [_, ..], .. }) {
+            return Err(RejectedReason::KeyTooLong);
+        }
         if matches!(self, UserOp::Add { name: "" }) {
             return Err(RejectedReason::KeyEmpty);
         }
@@ -317,12 +323,21 @@ impl<'a> UserOp<'a> {
 }
 
 impl Role {
+    /// All roles, each before those that it includes.
+    pub const ALL: [Role; 4] = [Role::Admin, Role::Write, Role::Read, Role::Backup];
+
+    /// Returns whether this role allows all that `other` allows.
+    pub fn includes(self, other: Role) -> bool {
+        self == other || self == Role::Admin || (self, other) == (Role::Write, Role::Read)
+    }
+
     /// Returns the role's name in commands and output.
     pub fn name(self) -> &'static str {
         match self {
             Role::Read => "read",
             Role::Write => "write",
             Role::Admin => "admin",
+            Role::Backup => "backup",
         }
     }
 }
@@ -335,27 +350,24 @@ impl User {
 
     /// Whether the user has this role, or a higher one, for any keys.
     pub fn has_role(&self, role: Role) -> bool {
-        // The grants are sorted by role, so the last has the highest.
-        self.grants.last().is_some_and(|grant| role <= grant.role)
+        let has = |held| self.grants.binary_search_by_key(&held, |grant| grant.role).is_ok();
+        Role::ALL.into_iter().any(|held| held.includes(role) && has(held))
     }
 
     /// Returns the prefixes of `key` for which the user has this role or a higher one.
     pub fn granted<'a>(&'a self, role: Role, key: &[u8]) -> impl Iterator<Item = &'a [u8]> {
-        [Role::Admin, Role::Write, Role::Read]
-            .into_iter()
-            .filter(move |held| role <= *held)
-            .flat_map(move |held| {
-                let floor = move |key: &[u8]| {
-                    let end = self
-                        .grants
-                        .partition_point(|grant| (grant.role, &grant.prefix[..]) <= (held, key));
-                    self.grants[..end]
-                        .last()
-                        .filter(|grant| grant.role == held)
-                        .map(|grant| (&grant.prefix[..], ()))
-                };
-                prefixes_of(key, floor).map(|(prefix, ())| prefix)
-            })
+        Role::ALL.into_iter().filter(move |held| held.includes(role)).flat_map(move |held| {
+            let floor = move |key: &[u8]| {
+                let end = self
+                    .grants
+                    .partition_point(|grant| (grant.role, &grant.prefix[..]) <= (held, key));
+                self.grants[..end]
+                    .last()
+                    .filter(|grant| grant.role == held)
+                    .map(|grant| (&grant.prefix[..], ()))
+            };
+            prefixes_of(key, floor).map(|(prefix, ())| prefix)
+        })
     }
 
     /// Whether a single grant gives the user `role` or a higher one for all keys of a range.

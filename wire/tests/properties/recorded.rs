@@ -49,6 +49,7 @@ fn name(frame: Frame<'_>) -> String {
                         Op::User(op) => variant(&op),
                         Op::History(op) => variant(&op),
                         Op::Import(op) => variant(&op),
+                        Op::Archive(op) => variant(&op),
                         Op::Txn { .. } => String::new(),
                     };
                     format!("Write {} {inner}", variant(&op))

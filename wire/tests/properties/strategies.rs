@@ -315,7 +315,7 @@ fn lock_claim() -> impl Strategy<Value = LockClaim> {
 }
 
 fn role() -> impl Strategy<Value = Role> {
-    select(vec![Role::Read, Role::Write, Role::Admin])
+    select(Role::ALL.to_vec())
 }
 
 fn user() -> impl Strategy<Value = User> {
@@ -617,6 +617,7 @@ pub(crate) fn status() -> impl Strategy<Value = NodeStatus> {
                             unverified_after: disk_full.then_some(i[1]),
                             cut_wait_ms: formed.then_some(n[2]),
                         },
+                        archives: Vec::new(),
                         disk: wire::client::status::DiskStatus {
                             stalled_ms: n[3],
                             is_aio_refused: voter,
@@ -754,6 +755,15 @@ fn op() -> impl Strategy<Value = Op<'static>> {
                 ])
             },
         );
+    let archive = (any::<(u32, Option<u64>)>(), index(), slice()).prop_flat_map(
+        |((id, age_ms), position, target)| {
+            let id = wire::ArchiveId(id);
+            select(vec![
+                wire::ArchiveOp::Report { id, position, age_ms, target },
+                wire::ArchiveOp::Forget { id },
+            ])
+        },
+    );
     prop_oneof![
         3 => key,
         2 => transaction(),
@@ -762,6 +772,7 @@ fn op() -> impl Strategy<Value = Op<'static>> {
         1 => user.prop_map(Op::User),
         1 => history.prop_map(Op::History),
         1 => import.prop_map(Op::Import),
+        1 => archive.prop_map(Op::Archive),
     ]
     .boxed()
 }

@@ -468,7 +468,7 @@ fn check_write(
         panic!("a read was answered as a write: {:?}", call.request)
     };
     let changed = match (op, written.outcome) {
-        (wire::Op::History(_), _) => false,
+        (wire::Op::History(_) | wire::Op::Archive(_), _) => false,
         (wire::Op::Import(_), _) => unreachable!("no simulated client imports keys"),
         (wire::Op::Lease(_) | wire::Op::Lock(_) | wire::Op::User(_), outcome) => {
             matches!(outcome, WriteOutcome::Done | WriteOutcome::Waiting)

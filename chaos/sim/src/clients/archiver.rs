@@ -6,7 +6,7 @@ use clerk::ClerkError;
 use clerk::internal::{Answer, Request, RequestNumber};
 use fastrand::Rng;
 use raft::Index;
-use wire::{BackupPart, LogPage, Query, Reply};
+use wire::{ArchiveId, ArchiveOp, BackupPart, LogPage, Op, Query, Reply};
 
 use crate::checks::archive::{self, Base};
 use crate::clients::clerks;
@@ -41,6 +41,8 @@ enum Purpose {
     /// The answer is checked, but not added to the archiver's log. Such requests make nodes read
     /// old entries from their disks.
     Probe,
+    /// The request tells the cluster what to keep for the archive.
+    Report,
 }
 
 /// Consecutive entries of the log, and the bases to which they can be applied.
@@ -79,11 +81,18 @@ fn ask_later(world: &mut World, place: usize, delay_us: u64) {
 pub(crate) fn ask(world: &mut World, place: usize) {
     let last = world.clerks.ledger.last_index();
     let Archiver { rng, log, .. } = &mut world.clerks.archivers[place];
-    let (purpose, query) = match (log, rng.u32(..12)) {
-        (None, _) | (_, 0 | 1) => (Purpose::TakeBase, Query::Base),
-        (_, 2) => (Purpose::Probe, Query::Log { after: None }),
-        (_, 3 | 4) => (Purpose::Probe, Query::Log { after: Some(Index(rng.u64(..=last.0))) }),
-        (Some(log), _) => (Purpose::Follow, Query::Log { after: Some(log.last()) }),
+    let id = ArchiveId(u32::from(place > 0));
+    let read = |purpose, query| (purpose, Request::Read(query));
+    let write = |op| (Purpose::Report, Request::from(Op::Archive(op)));
+    let (purpose, request) = match (log, rng.u32(..15)) {
+        (None, _) | (_, 0 | 1) => read(Purpose::TakeBase, Query::Base),
+        (_, 2) => read(Purpose::Probe, Query::Log { after: None }),
+        (_, 3 | 4) => read(Purpose::Probe, Query::Log { after: Some(Index(rng.u64(..=last.0))) }),
+        (_, 5) if rng.u32(..4) == 0 => write(ArchiveOp::Forget { id }),
+        (Some(log), 5..=7) => {
+            write(ArchiveOp::Report { id, position: log.last(), age_ms: Some(0), target: b"sim" })
+        }
+        (Some(log), _) => read(Purpose::Follow, Query::Log { after: Some(log.last()) }),
     };
     // A new clerk knows the present addresses. Some know only one node, which may be far behind.
     let node = rng.bool().then(|| rng.usize(..world.hosts.len()));
@@ -93,7 +102,7 @@ pub(crate) fn ask(world: &mut World, place: usize) {
     if world.clerks.archivers[place].clerk.is_none() {
         world.clerks.archivers[place].clerk = Some(clerks::add_clerk(world, node));
     }
-    submit(world, place, purpose, Request::Read(query));
+    submit(world, place, purpose, request);
 }
 
 fn submit(world: &mut World, place: usize, purpose: Purpose, request: Request) {
@@ -129,6 +138,7 @@ pub(crate) fn finished(world: &mut World, place: usize, outcome: Result<Answer, 
     let longest_us = if archiver.rng.u32(..16) == 0 { 3_000_000 } else { 400_000 };
     let mut delay_us = archiver.rng.u64(..longest_us);
     match outcome {
+        _ if purpose == Purpose::Report => {}
         Ok(Answer { reply: Reply::Backup(part), next }) => {
             let base = add_part(unfinished, part);
             if let Some(request) = next {

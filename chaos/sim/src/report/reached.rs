@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 /// The names of all rare code paths that runs should reach.
-pub const RARE_PATHS: [&str; 58] = [
+pub const RARE_PATHS: [&str; 59] = [
     // Elections.
     "a leader that no majority answers steps down",
     "a leader that was removed steps down",
@@ -40,6 +40,7 @@ pub const RARE_PATHS: [&str; 58] = [
     "an interrupted snapshot transfer is resumed",
     "an unfinished snapshot is removed at start",
     "the installation of a snapshot waits for a save",
+    "retained entries are found again after a start",
     "retained entries are read",
     // Disks.
     "a damaged log is refilled",

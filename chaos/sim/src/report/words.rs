@@ -203,6 +203,7 @@ impl fmt::Display for ShowOp<'_> {
             Op::User(op) => write!(f, "user {op:?}"),
             op @ Op::Txn { .. } => show_txn(&op.decode_txn().unwrap_or_default(), f),
             Op::History(op) => write!(f, "{op:?}"),
+            Op::Archive(op) => write!(f, "archive {op:?}"),
             Op::Import(op) => write!(f, "import {op:?}"),
         }
     }

@@ -1,9 +1,10 @@
-//! The log is retained for a member that is behind, while that is affordable and worth it.
+//! The log is retained for a member or an archive that is behind, while that is affordable and
+//! worth it.
 
 use node::Bounds;
 use raft::Index;
 use sim::Cluster;
-use wire::Op;
+use wire::{ArchiveId, ArchiveOp, Op};
 
 use crate::SEED;
 
@@ -31,6 +32,17 @@ impl Outage {
         let last = cluster.status(absent).last_log_index;
         cluster.kill(absent);
         Outage { cluster, leader, absent, last }
+    }
+
+    /// Returns the same cluster with all members up, and an archive that ends at `last`.
+    fn of_archiver() -> Outage {
+        let mut outage = Outage::new(3);
+        outage.come_back();
+        let position = outage.last;
+        let report =
+            ArchiveOp::Report { id: ArchiveId(1), position, age_ms: Some(0), target: b"t" };
+        outage.cluster.write(outage.leader, &Op::Archive(report));
+        outage
     }
 
     /// Writes this many values of 20 kB, one at a time.
@@ -115,4 +127,40 @@ fn the_retained_log_goes_when_a_quota_stops_a_write() {
     outage.cluster.limit_by_quota(follower, 0);
     outage.write(60);
     assert!(!outage.is_retained_at(follower) && outage.is_retained_at(outage.leader));
+}
+
+#[test]
+fn an_archive_gets_the_newest_log_that_fits_into_a_quarter_of_the_free_space() {
+    let mut outage = Outage::of_archiver();
+    let follower = outage.absent;
+    outage.cluster.set_disk_bytes(follower, 64 << 20);
+    outage.write(1_000);
+    assert!(outage.is_retained_at(outage.leader) && !outage.is_retained_at(follower));
+    let status = outage.cluster.status(follower);
+    let retained_bytes = status.setup.archives[0].retained_bytes;
+    let free_bytes = status.setup.disk_free_bytes.expect("it has a size");
+    assert!((4 << 20..=free_bytes / 3).contains(&retained_bytes), "{retained_bytes} {free_bytes}");
+}
+
+#[test]
+fn the_log_for_an_archive_goes_when_a_quota_stops_a_write() {
+    let mut outage = Outage::of_archiver();
+    outage.write(100);
+    outage.cluster.limit_by_quota(outage.absent, 0);
+    outage.write(60);
+    assert_eq!(outage.cluster.status(outage.absent).setup.archives[0].retained_bytes, 0);
+}
+
+#[test]
+fn the_leader_reports_an_archive_that_is_more_than_five_minutes_old() {
+    let mut outage = Outage::of_archiver();
+    let mut findings_after = |minutes: u64| {
+        outage.cluster.run_for_ms(minutes * 60_000 + 1_000);
+        let found = health::findings(&outage.cluster.status(outage.leader), Default::default());
+        Vec::from_iter(found.iter().map(ToString::to_string).filter(|it| it.contains("archive")))
+    };
+    assert_eq!(findings_after(4), [""; 0]);
+    let text = "archive 00000001 in t has ended 5 minutes ago; the nodes keep log for it, here \
+                0MiB so far";
+    assert_eq!(findings_after(1), [text]);
 }

@@ -2,7 +2,8 @@
 //!
 //! A short *tail* always stays. Older entries are *retained* for a member that is known to need
 //! them, unless they exceed a budget of disk space, or the snapshot would bring it up to date
-//! sooner. Writers never wait for such a member.
+//! sooner. They are also retained for an archive, as far back as the budget reaches. Writers never
+//! wait for either.
 
 use data::StoreError;
 use raft::Index;
@@ -47,14 +48,28 @@ impl SnapshotPolicy<'_> {
         };
         is_cheaper
             && needed.disk_bytes <= self.snapshots.retained_bytes_max
-            && !(self.is_space_short(state) || self.has_run_out_of_space(state))
+            && self.has_space_to_retain(state)
             && self.store.repair_index(self.raft.snapshot().index) <= catch_up.needs_after
+    }
+
+    /// Returns the index after which entries should stay for the archives, if any should. Even a
+    /// part of what they need may prevent a gap, because an archive is ahead of its last report.
+    fn kept_for_archives(&self, state: &State) -> Option<Index> {
+        let needed_after = state.archives.needed_after()?;
+        let affordable = self.store.retained_start(self.snapshots.retained_bytes_max);
+        let intact = self.store.repair_index(self.raft.snapshot().index);
+        (self.has_space_to_retain(state) && STRICT_LOG_BYTES <= self.log_limit())
+            .then(|| needed_after.max(affordable).max(intact))
     }
 
     /// Returns the members' catch-ups that need entries up to `last`, and could get them all.
     fn needing(&self, last: Index) -> impl Iterator<Item = &CatchUp> {
         let present = self.raft.log().base().index..last;
         self.snapshots.catch_ups.values().filter(move |one| present.contains(&one.needs_after))
+    }
+
+    fn has_space_to_retain(&self, state: &State) -> bool {
+        !(self.is_space_short(state) || self.has_run_out_of_space(state))
     }
 
     /// Whether a write has found the disk full. A quota does not show in its free space.
@@ -71,8 +86,9 @@ impl SnapshotHandler<'_> {
     /// Drops or retains the entries that the snapshot covers, except for the tail.
     pub(crate) fn compact(&mut self, state: &State) -> Result<(), StoreError> {
         let to = self.policy().tail_start(state);
-        let needed = self.policy().needing(to).map(|catch_up| catch_up.needs_after).min();
-        self.drop_entries(needed.unwrap_or(to))?;
+        let policy = self.policy();
+        let needed = policy.needing(to).map(|catch_up| catch_up.needs_after);
+        self.drop_entries(needed.chain(policy.kept_for_archives(state)).fold(to, Index::min))?;
         self.store.retain(to);
         self.raft.retain(to);
         self.release_retained(state)
@@ -92,13 +108,15 @@ impl SnapshotHandler<'_> {
         let retained = self.raft.log().retained_index();
         let policy = self.policy();
         let wanted = policy.needing(retained).filter(|one| policy.is_worth_retaining(one, state));
-        self.drop_entries(wanted.map(|catch_up| catch_up.needs_after).min().unwrap_or(retained))
+        let needed = wanted.map(|catch_up| catch_up.needs_after);
+        self.drop_entries(needed.chain(policy.kept_for_archives(state)).fold(retained, Index::min))
     }
 
     /// Drops the entries up to `to`. A member that needs them gets the newest snapshot.
     fn drop_entries(&mut self, to: Index) -> Result<(), StoreError> {
+        // After a start, the store finds earlier entries than raft knows of.
+        self.store.compact(to)?;
         if self.raft.log().base().index < to {
-            self.store.compact(to)?;
             self.raft.compact(to);
             self.snapshots.catch_ups.retain(|_, catch_up| to <= catch_up.needs_after);
         }

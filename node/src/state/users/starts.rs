@@ -49,7 +49,7 @@ impl RoleStarts {
         let mut widened_bytes = 0;
         self.0.retain(|prefix, _| {
             let has = |role| user.grants.binary_search(&Grant { role, prefix: prefix.clone() });
-            if [Role::Read, Role::Write, Role::Admin].into_iter().any(|role| has(role).is_ok()) {
+            if Role::ALL.into_iter().any(|role| has(role).is_ok()) {
                 return true;
             }
             if !user.may(Role::Read, prefix) {
