@@ -150,6 +150,7 @@ fn the_documented_commands_undo_a_mistake_and_restore_a_cluster_from_its_archive
     }
     let machine = Machine::with_services();
     machine.run(&format!("{KVCLI} put greeting hello"));
+    follow(&machine, "A user for backups");
     follow(&machine, "Start the archive");
     follow(&machine, "Watch the archive");
     wait_for_journal(&machine, "--identifier=kvarchive", "  restorable  ");
@@ -182,6 +183,7 @@ fn the_archive_service_cannot_read_the_decryption_key_and_fails_on_bad_settings(
         return;
     }
     let machine = Machine::with_services();
+    follow(&machine, "A user for backups");
     follow(&machine, "Start the archive");
     follow(&machine, "Watch the archive");
     machine.run(
@@ -255,6 +257,7 @@ fn the_backup_service_works_although_etc_kvcli_toml_is_unreadable() {
         return;
     }
     let machine = Machine::with_services();
+    follow(&machine, "A user for backups");
     let steps = blocks_under(BACKUP_PAGE, "Daily backups")[0];
     machine.run(&format!("touch /etc/kvcli.toml; chmod 600 /etc/kvcli.toml; cd /srv; {steps}"));
 }
@@ -372,6 +375,7 @@ fn a_package_upgrade_restarts_the_archiver_and_a_purge_keeps_the_archive_and_key
         return;
     }
     let machine = Machine::with_services();
+    follow(&machine, "A user for backups");
     follow(&machine, "Start the archive");
     follow(&machine, "Watch the archive");
     let before = machine.number("kvarchive", "MainPID");
