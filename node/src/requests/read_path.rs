@@ -268,8 +268,7 @@ impl Node {
     fn claims(&self, request: &RequestId, after: ClaimId) -> Reply {
         let keyspace = &self.state.keyspace;
         let time_ms = self.replica.clock.now_ms();
-        let granted =
-            self.access().user(&request.caller).grants.iter().map(|grant| &grant.prefix[..]);
+        let granted = self.access().user(&request.caller).prefixes(Role::Read);
         let is_restricted = self.access().restricts(&request.caller.credentials);
         let mut prefixes: Vec<&[u8]> = if is_restricted { granted.collect() } else { vec![b""] };
         self.requests

@@ -63,8 +63,7 @@ impl State {
             let lock = self.keyspace.locks.next_lock(lease, prefix);
             key.into_iter().chain(lock).any(|name| name.starts_with(prefix))
         };
-        let mut writable = user.grants.iter().filter(|grant| Role::Write <= grant.role);
-        writable.any(|grant| has_key_under(&grant.prefix))
+        user.prefixes(Role::Write).any(has_key_under)
     }
 
     /// Returns whether `op` uses a lease that the user `name` may not use by the time that its

@@ -596,6 +596,22 @@ fn the_role_backup_allows_backups_and_the_log_but_no_change_of_keys_or_users() {
 }
 
 #[test]
+fn the_role_backup_does_not_widen_a_users_other_roles() {
+    let mut world = World::of_two_users();
+    world.done(ADMIN, Op::User(UserOp::Grant { name: "user", role: Role::Backup, prefix: b"" }));
+    let lease = LeaseId(std::num::NonZeroU64::MAX);
+    world.done(ADMIN, Op::Lease(LeaseOp::Import { lease, ttl_ms: 60_000 }));
+    world.done(ADMIN, Op::Lock(LockOp::Claim { name: b"b", shared: false, lease: lease.into() }));
+    assert!(is_denied(&world.answer(USER, Op::Lease(LeaseOp::Keep { lease }))));
+    let query = Query::Locks { from: Vec::new(), after: raft::Index(0) };
+    let replies = world.ask(USER, wire::Request::Read(query));
+    assert!(
+        matches!(&replies[0].2, Reply::Locks { claims, .. } if claims.is_empty()),
+        "{replies:?}"
+    );
+}
+
+#[test]
 fn only_an_admin_of_all_keys_may_choose_the_revisions_of_a_key() {
     let mut world = World::of_two_users();
     let created = raft::Index(1);

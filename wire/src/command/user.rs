@@ -354,6 +354,12 @@ impl User {
         Role::ALL.into_iter().any(|held| held.includes(role) && has(held))
     }
 
+    /// Returns all prefixes for which the user has this role or a higher one.
+    pub fn prefixes(&self, role: Role) -> impl Iterator<Item = &[u8]> {
+        let grants = self.grants.iter().filter(move |grant| grant.role.includes(role));
+        grants.map(|grant| &grant.prefix[..])
+    }
+
     /// Returns the prefixes of `key` for which the user has this role or a higher one.
     pub fn granted<'a>(&'a self, role: Role, key: &[u8]) -> impl Iterator<Item = &'a [u8]> {
         Role::ALL.into_iter().filter(move |held| held.includes(role)).flat_map(move |held| {
