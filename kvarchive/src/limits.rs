@@ -41,6 +41,10 @@ pub(crate) fn idle_interval(interval: Duration) -> Duration {
     (15 * interval).min(Duration::from_secs(60))
 }
 
+/// How long an archiver waits for a node that is down, if all others lack the next entries. It
+/// saves nothing meanwhile.
+pub(crate) const ABSENT_NODE_WAIT: Duration = Duration::from_secs(60);
+
 /// The time that the entries of one log object span at most, unless its archiver was behind.
 pub(crate) const LOG_OBJECT_TIME_MAX: Duration = Duration::from_secs(300);
 

@@ -228,9 +228,14 @@ impl Replayer<'_, '_> {
 
     /// Applies entries up to position `until`. Unlike [`Replayer::advance`], it stops without an
     /// error if an entry is missing.
-    pub(crate) fn advance_while_possible(&mut self, until: Index) -> Result<(), Failure> {
+    pub(crate) fn advance_while_possible(
+        &mut self,
+        until: Index,
+        mut applied: impl FnMut(&Replay),
+    ) -> Result<(), Failure> {
         while self.replay.position() < until && self.peek()?.is_some() {
             self.apply()?;
+            applied(&self.replay);
         }
         Ok(())
     }

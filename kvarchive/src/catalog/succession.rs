@@ -21,6 +21,7 @@ struct Life {
     cluster: Cluster,
     first_ms: u64,
     last_ms: u64,
+    is_restored: bool,
 }
 
 impl Life {
@@ -33,11 +34,12 @@ impl Life {
         let restored_ms =
             if is_restored { millis(POSITION_EPOCH) + position / 1000 } else { u64::MAX };
         let first_ms = restored_ms.min(*times.first()?);
-        Some(Life { cluster: catalog.cluster, first_ms, last_ms: *times.last()? })
+        Some(Life { cluster: catalog.cluster, first_ms, last_ms: *times.last()?, is_restored })
     }
 
     fn may_replace(&self, earlier: &Life) -> bool {
         self.cluster.id.lineage() == earlier.cluster.id.lineage()
+            && (self.is_restored || self.cluster.id == earlier.cluster.id)
             && earlier.last_ms <= self.first_ms + CLOCK_TOLERANCE_MS
     }
 }
@@ -90,7 +92,7 @@ mod tests {
             (DESCENDANT, [200, 300], Some(190), true),
             (2, [200, 300], Some(190), false),
             (1, [200, 300], None, true),
-            (2, [200, 300], None, false),
+            (DESCENDANT, [200, 300], None, false),
             (1, [50, 300], None, false),
             (DESCENDANT, [200, 300], Some(50), false),
         ] {

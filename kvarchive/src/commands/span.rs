@@ -86,17 +86,38 @@ fn replay(
 
     let deleted = keys.iter().filter(|it| it.end_version.is_none());
     let mut unchanged = Unchanged::new(range, deleted.map(|it| (it.key.clone(), None)));
-    if !unchanged.versions.is_empty() {
-        replayer.advance(Goal::exactly(last), |replay, _| {
-            unchanged.take_changed(replay);
-            Ok(())
-        })?;
-    }
+    let until = if unchanged.versions.is_empty() { end } else { last };
+    replayer.advance_while_possible(until, |replay| _ = unchanged.take_changed(replay))?;
+    let followed_until = replayer.replay.position();
     replayer.advance_to_digest()?;
+    drop(replayer);
+    follow_later_bases(reader, followed_until, &mut unchanged)?;
     for key in &mut keys {
         key.is_recreated = key.end_version.is_none() && !unchanged.versions.contains_key(&key.key);
     }
-    Ok(Span { start: first.0, end: end.0, followed_until: last.0, keys })
+    Ok(Span { start: first.0, end: end.0, followed_until: followed_until.0, keys })
+}
+
+/// Goes on after a gap or an unusable object at `position`, with each base beyond it.
+fn follow_later_bases(
+    reader: &mut Reader<'_>,
+    mut position: Index,
+    unchanged: &mut Unchanged,
+) -> Result<(), Failure> {
+    let catalog = reader.catalog;
+    for base in &catalog.bases {
+        if position < base.id.position
+            && !unchanged.versions.is_empty()
+            && let Some(replay) = reader.load(base)?
+        {
+            unchanged.take_different(&replay);
+            let until = catalog.reach(base);
+            let mut replayer = reader.replay_from(replay, until);
+            replayer.advance_while_possible(until, |replay| _ = unchanged.take_changed(replay))?;
+            position = replayer.replay.position();
+        }
+    }
+    Ok(())
 }
 
 /// Replays the log up to `goal`. Each leased one of the `records` gets the time that it had left
@@ -147,11 +168,16 @@ impl Unchanged {
             return Vec::new();
         }
         let Some(events) = replay.last_changes(&self.range) else {
-            let version = |key: &[u8]| replay.state().get(key).map(|record| record.version);
-            let changed = self.versions.extract_if(.., |key, known| version(key) != *known);
-            return changed.map(|(key, _)| key).collect();
+            return self.take_different(replay);
         };
         let known = events.iter().filter_map(|event| self.versions.remove_entry(event.key()));
         known.map(|(key, _)| key).collect()
+    }
+
+    /// Removes and returns the keys that have another version in `replay`.
+    fn take_different(&mut self, replay: &Replay) -> Vec<Vec<u8>> {
+        let version = |key: &[u8]| replay.state().get(key).map(|record| record.version);
+        let changed = self.versions.extract_if(.., |key, known| version(key) != *known);
+        changed.map(|(key, _)| key).collect()
     }
 }

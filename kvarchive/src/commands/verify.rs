@@ -79,7 +79,7 @@ fn verify(reader: &mut Reader<'_>) -> Result<(), Failure> {
         let next = later.replace(loaded).filter(|next| next.position <= catalog.reach(base));
         let until = next.as_ref().map_or(catalog.reach(base), |next| next.position);
         let mut replayer = reader.replay_from(replay, until);
-        replayer.advance_while_possible(until)?;
+        replayer.advance_while_possible(until, |_| {})?;
         if let Some(next) = next.filter(|next| next.position == replayer.replay.position()) {
             compare_digest(&replayer.replay, next.digest)?;
         }

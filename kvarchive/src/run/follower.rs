@@ -15,7 +15,9 @@ use super::stop::must_stop;
 use super::uploader::Queued;
 use super::{Archiver, Start, pause, rolled_back};
 use crate::failure::{Exit, Failure};
-use crate::limits::{DISK_READ_PAUSE, LAG_WARNING_AFTER, POLL_INTERVAL, idle_interval};
+use crate::limits::{
+    ABSENT_NODE_WAIT, DISK_READ_PAUSE, LAG_WARNING_AFTER, POLL_INTERVAL, RETRY_PAUSE, idle_interval,
+};
 use crate::name::{Name, Object};
 use crate::trouble::Trouble;
 use crate::{log, object, time};
@@ -41,6 +43,10 @@ pub(super) struct Follower<'a> {
     deadline: Option<Instant>,
     /// Whether the nodes have dropped entries that were not read.
     has_gap: bool,
+    /// Since when the nodes that answer have lacked the next entries.
+    gone_since: Option<Instant>,
+    /// Whether a node was down when they last said so.
+    was_node_absent: bool,
     /// Since when the archiver has lagged behind the cluster, or `None` if it has caught up.
     behind_since: Option<Instant>,
     lag_trouble: Trouble,
@@ -78,6 +84,8 @@ impl<'a> Follower<'a> {
             closed: None,
             deadline: None,
             has_gap: false,
+            gone_since: None,
+            was_node_absent: false,
             behind_since: None,
             lag_trouble: Trouble::new("the archive has caught up"),
             cluster_trouble: Trouble::new("the cluster answers again"),
@@ -113,7 +121,7 @@ impl<'a> Follower<'a> {
             if is_done {
                 return Ok(());
             }
-            pause(wait.min(DISK_READ_PAUSE));
+            pause(if is_following { wait.min(DISK_READ_PAUSE) } else { wait });
         }
     }
 
@@ -154,6 +162,7 @@ impl<'a> Follower<'a> {
             Err(error) => return self.request_failed(&error),
         };
         self.cluster_trouble.ended();
+        self.gone_since = None;
         self.position = page.position;
         *self.archiver.addresses.lock() = self.driver.addresses();
         let greeting_count = self.driver.greeting_count();
@@ -210,6 +219,7 @@ impl<'a> Follower<'a> {
     fn request_failed(&mut self, error: &ClerkError) -> Result<Duration, Failure> {
         self.archiver.state.lock().is_following = false;
         match error {
+            ClerkError::PositionGone { .. } if self.awaits_absent_node() => Ok(RETRY_PAUSE),
             ClerkError::PositionGone { .. } => {
                 self.has_gap = !self.collector.skip_confirmation();
                 Ok(Duration::ZERO)
@@ -221,6 +231,22 @@ impl<'a> Follower<'a> {
                 Ok(POLL_INTERVAL)
             }
         }
+    }
+
+    /// Returns whether to ask again for entries that a majority has dropped, because a node that is
+    /// restarting may still have them.
+    fn awaits_absent_node(&mut self) -> bool {
+        let since = *self.gone_since.get_or_insert_with(Instant::now);
+        let is_awaited = since.elapsed() < ABSENT_NODE_WAIT
+            && self
+                .driver
+                .overview()
+                .is_ok_and(|it| it.rows.iter().any(|row| row.status().is_none()));
+        if is_awaited {
+            self.cluster_trouble.failed("only a node that is down may have the next entries");
+        }
+        // It may have come back since the request.
+        std::mem::replace(&mut self.was_node_absent, is_awaited) || is_awaited
     }
 
     /// Resumes reading after `position`, because the nodes have dropped entries that were not read

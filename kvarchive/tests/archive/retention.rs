@@ -112,3 +112,23 @@ fn a_restored_cluster_knows_no_archive() {
     cluster.wait_healthy();
     assert_eq!(known_archives(&cluster), [] as [Value; 0]);
 }
+
+#[test]
+fn an_archiver_waits_for_a_node_that_is_down_before_it_accepts_a_gap() {
+    let mut cluster = Cluster::start(3);
+    let writer = Writer::new(&cluster);
+    let archive = Archive::unencrypted();
+    archive.save(&cluster).expect_code(0);
+    forget(&cluster, &known_archives(&cluster)[0]);
+    let missed = writer.fill(1);
+    cluster.kill(2);
+    let has = |node| cluster.status().number(node, "first_log_index") <= Some(missed);
+    while has("n1") || has("n2") {
+        writer.fill(200_000);
+    }
+    let archiver = archive.start(&cluster, "");
+    archiver.wait_for_line("only a node that is down may have");
+    assert!(!archiver.log().contains("have dropped"));
+    cluster.start_node(2);
+    archiver.wait_for_line("have dropped");
+}

@@ -6,6 +6,8 @@ use tests::{Cluster, CommandOutput};
 
 use crate::archive::Archive;
 use crate::facts::text;
+use crate::gaps::write_until_dropped;
+use crate::writer::Writer;
 
 /// A cluster with one node, and its archive.
 struct Site {
@@ -91,6 +93,23 @@ fn a_revert_from_the_archive_undoes_a_span_and_leaves_alone_what_was_written_sin
         let ran = site.revert(&format!("--namespace a --all {span} --yes")).expect_code(0);
         assert_eq!((&*text(&ran.stdout), &*site.keys()), (reverted, UNDONE));
     }
+}
+
+#[test]
+fn a_revert_from_the_archive_sees_what_was_written_after_a_gap_and_warns_of_the_gap() {
+    let site = Site::start();
+    let span = site.make_mistake();
+    site.save();
+    let writer = Writer::new(&site.cluster);
+    write_until_dropped(&site.cluster, &writer, writer.fill(1), |_| {});
+    site.archive.save(&site.cluster).expect_code(7);
+    site.write_briefly();
+    site.write("delete filler");
+    site.kvcli("compact now").expect_code(0);
+    site.archive.save(&site.cluster).expect_code(0);
+    let ran = site.revert(&format!("--prefix a/ {span} --yes")).expect_code(0);
+    ran.expect_output(&["the archive lacks changes after position"]);
+    assert_eq!(site.keys(), UNDONE);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use wire::{KeyRecord, LeaseId};
 pub struct Span {
     pub start: u64,
     pub end: u64,
-    /// The position up to which [`SpanKey::is_recreated`] is known.
+    /// The position up to which every entry has counted for [`SpanKey::is_recreated`].
     pub followed_until: u64,
     /// The keys, in order.
     pub keys: Vec<SpanKey>,

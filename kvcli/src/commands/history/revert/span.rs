@@ -110,8 +110,8 @@ fn written_after(
                 if read.since < Some(oldest) =>
             {
                 let warning = format!(
-                    "neither the archive nor the history has the changes from position {} to {}: a \
-                     key that was created and deleted again between them comes back, too",
+                    "the archive lacks changes after position {}, and the history begins at {}: a \
+                     key that was created and deleted again unseen comes back, too",
                     read.since.unwrap_or_default().0,
                     oldest.0
                 );
