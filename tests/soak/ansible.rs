@@ -1,6 +1,8 @@
 //! Tests the Ansible playbook by installing, changing and repairing a cluster with the commands of
 //! docs/operate/ansible.md, including mistakes that operators make. A failed check panics.
 
+mod archivers; // archivers, the CA and the audit log
+
 use std::path::Path;
 
 use tests::machine::{Machine, operate_md};
@@ -17,11 +19,11 @@ const NEW_SETTING: &str = "-e '{kvraft_settings: {log: debug}}'";
 /// One scenario of the playbook test. It must leave the cluster healthy for the next scenario.
 type Step = fn(&mut Site);
 
-/// Runs all scenarios of the playbook test in order, on one cluster. Returns true, or panics on a
-/// failure.
+/// Runs all scenarios of the playbook test in order, on one cluster with archivers and on one
+/// without. Returns true, or panics on a failure.
 pub(crate) fn life() -> bool {
-    let mut site = Site::start(3);
-    let steps: [(&str, Step); 13] = [
+    run(&archivers::STEPS);
+    run(&[
         ("founding needs the variable, and open ports", found),
         ("a mistyped inventory changes nothing", mistype_the_inventory),
         ("a new setting and a new package", change_and_upgrade),
@@ -35,12 +37,16 @@ pub(crate) fn life() -> bool {
         ("five hosts, and three again", grow_and_shrink),
         ("all disks are lost", lose_all_disks),
         ("the tarball", switch_to_the_tarball),
-    ];
+    ]);
+    true
+}
+
+fn run(steps: &[(&str, Step)]) {
+    let mut site = Site::start(3);
     for (name, step) in steps {
         println!("  {name}");
         step(&mut site);
     }
-    true
 }
 
 fn found(site: &mut Site) {
@@ -102,7 +108,14 @@ fn change_and_upgrade(site: &mut Site) {
 fn set_a_bad_setting(site: &mut Site) {
     let before = site.pids();
     let mistyped = format!("{PLAYBOOK} -e '{{kvraft_settings: {{max-data-byte: 1GiB}}}}'");
-    site.expect_failure(&mistyped, &["keeps its old ones", "max-data-byte"]);
+    let no_directory = format!("{PLAYBOOK} -e '{{kvraft_settings: {{audit-log: /srv/none/log}}}}'");
+    site.expect_failure(&mistyped, &["Nothing was changed", "did you mean max-data-bytes?"]);
+    site.expect_failure(&format!("{no_directory} --check"), &["cannot use /srv/none/log"]);
+    let with_renewal = format!("kvnode certs renew node-db1 node-db2 node-db3; {no_directory}");
+    site.expect_failure(&with_renewal, &["keeps its old ones", "/srv/none/log"]);
+    site.run(
+        "for n in 1 2 3; do ssh db$n sudo cat /etc/kvnode/db$n.pem > certs/node-db$n.pem; done",
+    );
     assert_eq!(site.pids(), before);
     site.expect_no_change("");
 

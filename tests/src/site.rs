@@ -194,6 +194,17 @@ impl Site {
         self.hosts.iter().map(|host| unit_number(host, "MainPID")).collect()
     }
 
+    /// Returns the process id of the archiver on each host, or 0 for a host without one.
+    pub fn archiver_pids(&self) -> Vec<u64> {
+        self.hosts.iter().map(|host| host.number("kvarchive", "MainPID")).collect()
+    }
+
+    /// Returns the roles of the archivers' user, separated by commas.
+    pub fn archiver_roles(&self) -> String {
+        let filter = r#".[] | select(.name == "kvarchive") | [.roles[].role] | join(",")"#;
+        self.run(&format!("kvcli user list -o json | jq -r '{filter}'"))
+    }
+
     /// Runs `action`, and checks that it restarts every node, but never two at the same time.
     ///
     /// # Panics

@@ -79,6 +79,7 @@ fn collect(architecture: Architecture, programs: &Path, usr: &Path) -> Result<()
         ("packaging/systemd/kvnode.sysusers.conf", "lib/sysusers.d/kvnode.conf"),
         ("packaging/systemd/chaos.conf", "share/kvraft/chaos.conf"),
         ("packaging/kvnode.toml", "share/kvraft/kvnode.toml"),
+        ("packaging/kvnode.logrotate", "share/kvraft/kvnode.logrotate"),
         ("packaging/release.Dockerfile", "share/kvraft/Dockerfile"),
         ("packaging/monitoring/alerts.yml", "share/kvraft/monitoring/alerts.yml"),
         ("packaging/monitoring/dashboard.json", "share/kvraft/monitoring/dashboard.json"),

@@ -5,6 +5,7 @@ import datetime
 import importlib.util
 import os
 import pathlib
+import re
 import subprocess
 import tarfile
 import tempfile
@@ -15,6 +16,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
 ROLE = pathlib.Path(__file__).parent.parent / "roles/kvraft"
+SOURCES = ROLE / "../../../.."
+PAGE = (SOURCES / "docs/operate/ansible.md").read_text()
 
 
 def load(path):
@@ -31,6 +34,7 @@ files = load("filter_plugins/kvraft_files.py")
 HOSTS = {"db1": "10.0.0.1", "db2": "10.0.0.2", "db3": "10.0.0.3"}
 NOW = 1_000_000_000
 YEAR = 365 * plan.DAY_SECONDS
+RECIPIENT = "age16jglef8nhkkrg3yrskp56nnu5q9gtuhq4pn3ykv3kydcqczhgvjqhcx6ck"
 
 
 class Plan(unittest.TestCase):
@@ -41,6 +45,7 @@ class Plan(unittest.TestCase):
         self.found = {}
         self.certs = dict(
             path="/certs", authorities=["CN=ours"], has_ca_key=True, has_kvnode=True,
+            signer="CN=ours",
             is_founded=True, is_admin_pending=False, issued={"client-admin": issued([])},
         )
         members = [
@@ -66,7 +71,8 @@ class Plan(unittest.TestCase):
                 is_serving=True, is_restart_pending=False, has_data=True, other_nodes=[],
                 identity=dict(cluster_id="a1", name=host), members=copy.deepcopy(members),
                 certificate=dict(issued([host]), has_right_mode=True), settings=None,
-                archiver=dict(heading=None, is_current=False),
+                archiver=dict(heading=None, is_current=False, is_running=False), host_name=host,
+                logrotate=dict(is_installed=True, text="", other_logs=[]),
             )
         for host, facts in self.found.items():
             text = plan.node_settings(host, self.wanted, self.found)
@@ -304,9 +310,9 @@ class Plan(unittest.TestCase):
                 checksums["/usr/bin/kvarchive"] = "1"
         self.certs["issued"]["client-kvarchive"] = issued([])
         self.found["db2"]["archiver"] = dict(
-            heading=plan.ARCHIVE_HEADER, is_current=True,
+            heading=plan.ARCHIVE_HEADER, is_current=True, is_running=True,
             checksum=plan.checksum_of(plan.archive_settings("db2", self.wanted)),
-            certificate=dict(checksum="1", has_right_mode=True),
+            certificate=dict(issued([]), has_right_mode=True),
         )
 
     def test_each_kind_of_difference_restarts_an_archiver_but_no_node(self):
@@ -348,6 +354,7 @@ class Plan(unittest.TestCase):
             (dict(archive_environment={"A": ""}), "A in kvraft_archive_environment is empty"),
             (dict(archive_environment={"A": "hush\nB=1"}), "several lines"),
             (dict(archive_environment={"KVARCHIVE_TLS": "x"}), "remove KVARCHIVE_TLS"),
+            (dict(archive_environment={"AWS_SECRET_ACESS_KEY": "hush"}), "AWS_SECRET_ACCESS_KEY?"),
             (dict(package=dict(path="/old.deb", files={})), "/old.deb is too old"),
         ):
             with self.subTest(words):
@@ -367,13 +374,154 @@ class Plan(unittest.TestCase):
         with mock.patch.object(node, "read", return_value=text):
             self.assertEqual(node.read_environment("archive.env")["A"], environment["A"])
 
+    def move_archiver(self, *hosts):
+        for want in self.wanted.values():
+            want["archive_hosts"] = list(hosts)
+
+    def test_a_host_without_a_running_archiver_has_its_turn_first(self):
+        self.add_archiver()
+        self.move_archiver("db2", "db3")
+        self.wanted["db2"]["archive_keep"] = "7d"
+        self.assertEqual(list(self.make_plan()["archivers"]), ["db3", "db2"])
+
+    def test_an_archiver_moves_off_a_host_that_is_down_and_no_node_is_touched(self):
+        self.add_archiver()
+        self.found["db2"] = dict(unreachable=True, msg="No route to host")
+        self.expect_problem("To move the archiver of db2")
+        self.move_archiver("db3")
+        self.wanted["db1"].update(settings={"log": "debug"}, certificate_hosts=["lb"])
+        made = self.make_plan(may_found=True)
+        self.assertEqual(made["summary"], ["db3: update and start the archiver."])
+        self.assertEqual((made["nodes"], made["turns"], made["certs_commands"]), ({}, [], []))
+        self.assertIn("db2 cannot be inspected: No route to host", made["outage"])
+
+    def test_no_archiver_is_removed_while_its_successor_may_be_down(self):
+        self.add_archiver()
+        self.move_archiver("db1", "db3")
+        self.found["db3"] = dict(unreachable=True, msg="No route to host")
+        self.assertEqual(self.make_plan()["archivers"], {"db1": "start"})
+
+    def test_a_mistyped_host_moves_no_archiver(self):
+        self.add_archiver()
+        self.move_archiver("db1")
+        self.wanted["bd3"] = dict(self.wanted.pop("db3"), name="bd3", address="bd3")
+        self.found["bd3"] = dict(self.found.pop("db3"), unreachable=True, msg="unknown host")
+        self.assertIn("is not in the inventory", self.expect_problem("bd3 cannot be inspected"))
+
+    def test_the_targets_in_use_are_named_as_the_cluster_shows_them(self):
+        self.add_archiver()
+        for target, label in (("s3://b/p/", "s3://b/p"), ("/var/a/", "db2:/var/a")):
+            self.wanted["db2"]["archive_target"] = target
+            self.assertEqual(self.make_plan()["archive_labels"], [label])
+
+    def trust_both_cas(self, *installed):
+        self.certs.update(authorities=["CN=ours", "CN=new"], signer="CN=new")
+        for certificate in installed:
+            certificate["trusted"] = ["CN=ours", "CN=new"]
+
+    def test_a_new_ca_issues_all_certificates_once_all_nodes_and_archivers_trust_it(self):
+        self.add_archiver()
+        self.trust_both_cas(self.found["db1"]["certificate"], self.found["db2"]["certificate"])
+        self.expect_problem("The node on db3 does not trust the new CA yet")
+        self.trust_both_cas(self.found["db3"]["certificate"])
+        self.expect_problem("The archiver on db2 does not trust the new CA yet")
+        self.trust_both_cas(self.found["db2"]["archiver"]["certificate"])
+        owners = [command[1] for command in self.make_plan()["certs_commands"]]
+        self.assertEqual(owners, ["db1", "db2", "db3", "admin", "kvarchive"])
+
+    def test_the_old_ca_is_dropped_only_when_no_node_or_archiver_has_its_certificate(self):
+        self.add_archiver()
+        nodes = [facts["certificate"] for facts in self.found.values()]
+        installed = [*nodes, self.found["db2"]["archiver"]["certificate"]]
+        self.trust_both_cas(*installed)
+        self.certs["authorities"] = ["CN=new"]
+        self.expect_problem("the old one must stay in ca.crt")
+        for certificate in nodes:
+            certificate["issuer"] = "CN=new"
+        self.expect_problem("The archiver on db2 still has a certificate of the old CA")
+        installed[-1]["issuer"] = "CN=new"
+        self.make_plan()
+
+    def test_an_audit_log_is_rotated_as_by_the_packaged_rule_unless_somebody_else_does_it(self):
+        self.wanted["db1"]["settings"] = {"audit-log": "/var/lib/kvnode/audit.log"}
+        rule = self.make_plan()["nodes"]["db1"]["rotation"]
+        packaged = (SOURCES / "packaging/kvnode.logrotate").read_text()
+        self.assertEqual(*(re.sub(r'#.*\n|"', "", text) for text in (rule, packaged)))
+        for present, rotation, is_changed in (
+            (dict(text=rule), rule, False),
+            (dict(text=rule.partition("\n")[2]), None, False),
+            (dict(text="", other_logs=["/var/lib/kvnode/*.log"]), "", False),
+            (dict(text=rule), "", True),
+        ):
+            self.found["db1"]["logrotate"].update(present)
+            made = self.make_plan()["nodes"]["db1"]
+            self.assertEqual((made["rotation"], made["changes_rotation"]), (rotation, is_changed))
+
+    def test_a_host_with_an_audit_log_but_no_logrotate_gets_a_warning(self):
+        self.wanted["db1"]["settings"] = {"audit-log": "/var/lib/kvnode/audit.log"}
+        for facts in self.found.values():
+            facts["logrotate"]["is_installed"] = False
+        self.assertIn("Warning: db1 does not rotate", self.make_plan()["summary"][-1])
+
+    def refusals(self):
+        """Returns what the real programs say about the settings in the inventory."""
+        with mock.patch.dict(os.environ, PATH=os.path.dirname(os.environ["KVNODE"])):
+            return "\n".join(plan.refused_settings(self.make_plan(), self.wanted))
+
+    def test_a_misspelt_setting_or_value_is_found_before_any_host_is_changed(self):
+        for mistake, words in (
+            (dict(settings={"max-data-byte": "1GiB"}), "did you mean max-data-bytes?"),
+            (dict(host_settings={"max-data-bytes": "1GiBB"}), "1GiBB"),
+            (dict(settings={"max data": 1}), "kvraft_settings"),
+            (dict(settings={"log": None}), "kvraft_settings"),
+            (dict(archive_keep="7x"), "7x"),
+            (dict(archive_recipient=RECIPIENT[:-1]), "--recipient"),
+            (dict(archive_environment={"KVARCHIVE_INTERVL": "hush"}), "KVARCHIVE_INTERVAL?"),
+            (dict(archive_environment={"KVARCHVE_INTERVAL": "hush"}), "KVARCHIVE_INTERVAL?"),
+            (dict(archive_environment={"KVARCHIVE_LISTEN_METRICS": "7417"}), "--listen-metrics"),
+        ):
+            with self.subTest(words):
+                self.setUp()
+                self.add_archiver()
+                self.wanted["db2"].update(archive_recipient=RECIPIENT)
+                self.assertEqual(self.refusals(), "")
+                self.wanted["db2"].update(mistake)
+                self.assertIn(words, self.refusals())
+                self.assertNotIn("hush", self.refusals())
+
+    def test_the_programs_accept_the_examples_in_the_table_of_variables(self):
+        examples = re.findall(r"\n\| `kvraft_(\w+)` \|.* such as `([\w-]+): ([^`]+)`", PAGE)
+        self.assertEqual(len(examples), 2)
+        self.add_archiver()
+        self.wanted["db2"]["archive_recipient"] = ""
+        for variable, name, value in examples:
+            self.wanted["db2"][variable] = {name: value}
+        self.assertEqual(self.refusals(), "")
+        self.assertIn('advertise-http = "db2:7317"', self.make_plan()["nodes"]["db2"]["settings"])
+
+    def test_only_a_wildcard_address_for_http_is_announced_under_the_address_of_the_node(self):
+        for settings, announced in (
+            ({"listen-http": "[::]:7000"}, ["db1:7000"]),
+            ({"listen-http": "0.0.0.0:7000", "advertise-http": "lb:443"}, ["lb:443"]),
+            ({"listen-http": "127.0.0.1:7000"}, []),
+        ):
+            self.wanted["db1"]["settings"] = settings
+            text = plan.node_settings("db1", self.wanted, self.found)
+            self.assertEqual(re.findall('advertise-http = "(.*)"', text), announced)
+
+    def test_a_scenario_names_each_section_of_the_page_that_has_commands(self):
+        paths = [*SOURCES.glob("tests/soak/ansible/*.rs"), SOURCES / "tests/soak/ansible.rs"]
+        scenarios = "".join(path.read_text() for path in paths)
+        for section in re.split(r"\n##+ ", PAGE)[1:]:
+            heading = section.partition("\n")[0]
+            self.assertTrue("```" not in section or f'"{heading}"' in scenarios, heading)
+
     def test_the_plan_knows_exactly_the_variables_of_the_role(self):
         lines = (ROLE / "defaults/main.yml").read_text().splitlines()
         defaults = [line.partition(":")[0] for line in lines if line.startswith("kvraft_")]
         self.assertEqual(sorted(defaults), plan.VARIABLES)
-        page = (ROLE / "../../../../docs/operate/ansible.md").read_text()
         for variable in defaults:
-            self.assertRegex(page, rf"\n\| [^|]*`{variable}`")
+            self.assertRegex(PAGE, rf"\n\| [^|]*`{variable}`")
 
 
 def installed_settings(text):
@@ -386,7 +534,7 @@ def installed_settings(text):
 
 def issued(hosts):
     return dict(issuer="CN=ours", hosts=hosts, until_seconds=NOW + YEAR, checksum="1",
-                is_revoked=False, has_current_cas=True)
+                is_revoked=False, has_current_cas=True, trusted=["CN=ours"])
 
 
 class Stopping(unittest.TestCase):
@@ -425,6 +573,92 @@ class Stopping(unittest.TestCase):
         started.module.run_command.assert_not_called()
 
 
+class Archiver(unittest.TestCase):
+    """Each test begins with a running archiver that has got new files. systemd is a mock."""
+
+    def setUp(self):
+        self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        paths = (f"{self.dir}/archive.pem", f"{self.dir}/archive.env")
+        for path in paths:
+            pathlib.Path(path).write_text("old")
+            pathlib.Path(path + ".new").write_text("new")
+        self.enterContext(mock.patch.multiple(
+            node, ARCHIVE_FILES=paths, ARCHIVE_CERTIFICATE=paths[0], ARCHIVE_SETTINGS=paths[1],
+            TRIAL_FILE=f"{self.dir}/unit", TRIAL_LOG=f"{self.dir}/log", SETTLE_SECONDS=0,
+            has_ansible_left=lambda: False,
+        ))
+        self.host = node.Node(mock.Mock(params=dict(name="n1", timeout_seconds=0)))
+        self.host._try = self.run_command
+        self.properties = dict(SubState="exited", UnitFileState="enabled")
+        self.pids = dict(old=1, new=2)
+        self.starts = []
+
+    def run_command(self, *command):
+        settings = node.read(node.ARCHIVE_SETTINGS)
+        if command[1] in ("start", "restart") and command[2] == "kvarchive":
+            self.starts.append(settings)
+        if command[1] != "show":
+            return 0, "", ""
+        return 0, str(dict(self.properties, MainPID=self.pids.get(settings, 0))[command[4]]), ""
+
+    def expect_files(self, text):
+        present = {path.name: path.read_text() for path in self.dir.iterdir()}
+        self.assertEqual(present, {"archive.pem": text, "archive.env": text} if text else {})
+
+    def test_new_files_that_have_written_replace_the_old_ones(self):
+        self.host.start_archiver()
+        self.expect_files("new")
+        self.assertEqual(self.starts, ["new"])
+
+    def test_an_archiver_keeps_running_if_its_new_files_fail_or_do_not_finish_their_trial(self):
+        for state in ("failed", "running", "dead"):
+            self.setUp()
+            self.properties["SubState"] = state
+            with self.assertRaisesRegex(node.Trouble, "does not work with the new files"):
+                self.host.start_archiver()
+            self.expect_files("old")
+            self.assertEqual(self.starts, [])
+
+    def test_an_archiver_that_stops_with_its_new_files_gets_the_old_ones_back(self):
+        self.pids["new"] = 0
+        with self.assertRaisesRegex(node.Trouble, "it has stopped"):
+            self.host.start_archiver()
+        self.expect_files("old")
+        self.assertEqual(self.starts, ["new", "old"])
+
+    def test_without_the_command_save_the_old_files_come_back_unless_the_archive_is_current(self):
+        self.host._try = lambda *words: (2, "", "") if "save" in words else self.run_command(*words)
+        self.host._obstacle_to_archiving = lambda environment: "the archive is old"
+        self.properties["ActiveState"] = "active"
+        with self.assertRaisesRegex(node.Trouble, "the archive is old"):
+            self.host.start_archiver()
+        self.expect_files("old")
+        self.assertEqual(self.starts, ["new", "old"])
+
+    def test_a_first_archiver_that_stops_leaves_nothing_behind(self):
+        for path in node.ARCHIVE_FILES:
+            os.remove(path)
+        self.properties["UnitFileState"] = "disabled"
+        self.pids["new"] = 0
+        with self.assertRaisesRegex(node.Trouble, "it has stopped"):
+            self.host.start_archiver()
+        self.expect_files(None)
+        self.assertEqual(self.starts, ["new"])
+
+    def test_the_user_of_the_archivers_is_an_admin_only_below_level_7(self):
+        for roles, level, lacks_role, has_needless_admin in (
+            ([], 6, True, False),
+            (["admin"], 6, False, False),
+            (["admin"], 7, True, True),
+            (["admin", "backup"], 7, False, True),
+            (["backup"], 7, False, False),
+        ):
+            user = dict(roles=[dict(role=role, prefix="") for role in roles])
+            rights = node.archiver_rights(user, level)
+            self.assertEqual(rights["lacks_role"], lacks_role)
+            self.assertEqual(rights["has_needless_admin"], has_needless_admin)
+
+
 class Files(unittest.TestCase):
     def setUp(self):
         self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -445,6 +679,17 @@ class Files(unittest.TestCase):
         self.assertEqual(revoked, ["node-n1"])
         self.assertFalse(after["issued"]["node-n2"]["has_current_cas"])
         self.assertNotIn("PRIVATE", str(after))
+
+    def test_the_ca_that_signs_is_the_one_whose_key_is_in_the_directory(self):
+        self.kvnode("certs init")
+        self.kvnode("certs init --certs-dir new")
+        with open(self.dir / "certs/ca.crt", "a") as file:
+            file.write((self.dir / "new/ca.crt").read_text())
+        old, new = files.read_certs("certs", self.dir)["authorities"]
+        self.assertEqual(files.read_certs("certs", self.dir)["signer"], old)
+        (self.dir / "new/ca.key").rename(self.dir / "certs/ca.key")
+        self.assertEqual(files.read_certs("certs", self.dir)["signer"], new)
+        self.assertIsNone(files.read_certs("new", self.dir)["signer"])
 
     def revoke(self, name):
         certs = self.dir / "certs"

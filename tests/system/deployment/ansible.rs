@@ -14,7 +14,8 @@ fn the_python_unit_tests_of_the_ansible_role_pass() {
     }
     let mut python = Command::new("/usr/bin/python3");
     python.args(["-B", "tests/test_role.py"]).current_dir(DIRECTORY);
-    python.env("KVNODE", programs::kvnode()).env("LC_ALL", "C.UTF-8");
+    // The tests also run the `kvarchive` beside it.
+    python.env("KVNODE", programs::all().join("kvnode")).env("LC_ALL", "C.UTF-8");
     CommandOutput::run(python, b"").expect_code(0);
 }
 
@@ -63,15 +64,23 @@ fn the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time() {
         }
     }
 
-    let archivers =
-        || Vec::from_iter(site.hosts.iter().map(|host| host.number("kvarchive", "MainPID")));
-    let before = archivers();
+    assert_eq!(site.archiver_roles(), "backup");
+    let before = site.archiver_pids();
     assert!(matches!(before[..], [db1, db2, 0] if db1 != 0 && db2 != 0), "{before:?}");
     site.hosts[0]
         .run(&format!("grep -zx AWS_SECRET_ACCESS_KEY=my-secret /proc/{}/environ", before[0]));
 
     output += &site.expect_no_change("-e kvraft_found=true -vvv --diff");
-    assert_eq!(archivers(), before);
+    let misspelt = format!("{PLAYBOOK} --check -e '{{kvraft_settings: {{max-data-byte: 1GiB}}}}'");
+    site.expect_failure(&misspelt, &["did you mean max-data-bytes?"]);
+    // Root could write there, but the service cannot.
+    let unwritable = format!("{PLAYBOOK} -vvv --diff -e kvraft_archive_target=/srv/archive");
+    output += &site.expect_failure(&unwritable, &["db1 keeps its old settings", "/srv/archive"]);
+    assert_eq!(site.archiver_pids(), before);
+    for host in &site.hosts {
+        assert_eq!(host.run("grep -rl /srv/archive /etc/kvnode || true"), "");
+    }
+
     let change = format!(
         "{PLAYBOOK} -vvv --diff \
          -e '{{kvraft_settings: {{max-data-bytes: 1GiB}}, kvraft_archive_hosts: [db1]}}'"
@@ -80,9 +89,11 @@ fn the_playbook_installs_a_secure_cluster_and_restarts_one_node_at_a_time() {
         site.under_writes("", || site.run(&format!("kvnode certs renew; {change}")))
     });
     site.run("kvcli status -o json | jq -e 'all(.nodes[]; .max_data_bytes == 1073741824)'");
-    assert!(matches!(archivers()[..], [db1, 0, 0] if db1 != 0 && db1 != before[0]));
+    assert!(matches!(site.archiver_pids()[..], [db1, 0, 0] if db1 != 0 && db1 != before[0]));
     site.run("ssh db1 sudo cat /etc/kvnode/archive.pem | cmp - certs/client-kvarchive.pem");
     site.hosts[1].run("test ! -e /etc/kvnode/archive.pem; ls /var/lib/kvarchive/prod/*/base");
+    assert!(output.contains("keep their log for db2:/var/lib/kvarchive/prod,"), "{output}");
+    assert!(!output.contains("keep their log for db1:"), "{output}");
     assert!(!output.contains("PRIVATE KEY") && !output.contains("my-secret"), "{output}");
     for file in ["ca", "client-admin", "client-kvarchive", "node-db1"] {
         assert!(!output.contains(&secret(file)), "{output}");

@@ -10,12 +10,16 @@ any host. In their arguments:
 """
 
 import difflib
+import fnmatch
 import hashlib
 import ipaddress
 import json
 import os
 import re
 import shlex
+import shutil
+import subprocess
+import tempfile
 import time
 
 from ansible.plugins.action import ActionBase
@@ -26,6 +30,25 @@ HEADER = "# Written by Ansible, so change kvraft_settings in the inventory inste
 
 # The first line of an archiver's settings. The role replaces or removes no file without it.
 ARCHIVE_HEADER = "# Written by Ansible, so change kvraft_archive_* in the inventory instead."
+
+# The first line of the file for logrotate. The role replaces or removes no file without it.
+ROTATION_HEADER = "# Written by Ansible. To change this file, also delete this line."
+
+# How logrotate treats an audit log, as in packaging/kvnode.logrotate.
+ROTATION = """{
+    daily
+    rotate 90
+    missingok
+    notifempty
+    compress
+    delaycompress
+    nocreate
+    su kvnode kvnode
+    postrotate
+        systemctl try-reload-or-restart 'kvnode@*'
+    endscript
+}
+"""
 
 VARIABLES = [
     "kvraft_address", "kvraft_archive_environment", "kvraft_archive_hosts", "kvraft_archive_keep",
@@ -48,6 +71,15 @@ OWN_ARCHIVE_VARIABLES = [
     "KVARCHIVE_TLS",
 ]
 
+# Common variables for buckets. There are many others, so only a near miss counts as a mistake.
+BUCKET_VARIABLES = [
+    "AWS_ACCESS_KEY_ID", "AWS_CA_BUNDLE", "AWS_CONFIG_FILE", "AWS_DEFAULT_REGION",
+    "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL_SSO", "AWS_ENDPOINT_URL_STS",
+    "AWS_PROFILE", "AWS_REGION", "AWS_REQUEST_CHECKSUM_CALCULATION", "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN", "AWS_SHARED_CREDENTIALS_FILE", "AZURE_STORAGE_ACCOUNT_KEY",
+    "AZURE_STORAGE_ACCOUNT_NAME", "GOOGLE_APPLICATION_CREDENTIALS", "SSL_CERT_FILE",
+]
+
 # The limits of the numeric variables. The service may not use a privileged port, and a certificate
 # that is valid for a year must not be due for renewal as soon as it is issued.
 RANGES = dict(
@@ -58,6 +90,9 @@ RANGES = dict(
 )
 
 DAY_SECONDS = 24 * 60 * 60
+
+# The exit code of kvarchive for an option that it cannot use.
+WRONG_USAGE = 2
 
 
 class Problems(Exception):
@@ -145,6 +180,9 @@ def archive_mistakes(host, wanted):
         # A lookup of a secret that is missing must not take it away from a working archiver.
         elif value is None or not re.fullmatch(r".+", str(value)):
             yield f"{host}: {name} in kvraft_archive_environment is empty, or has several lines."
+        elif name not in BUCKET_VARIABLES:
+            for similar in difflib.get_close_matches(str(name).upper(), BUCKET_VARIABLES, 1, 0.9):
+                yield f"{host}: kvraft_archive_environment has {name}. Did you mean {similar}?"
 
 
 def archive_hosts(wanted):
@@ -165,7 +203,12 @@ def duplicates(wanted):
 
 def make_plan(wanted, found, certs, may_found, now_seconds):
     """Returns what to change and in which order. Raises `Problems` if nothing may be changed."""
-    stop_at(unreachable_hosts(wanted, found))
+    outage = list(dict.fromkeys(unreachable_hosts(wanted, found)))
+    if outage:
+        try:
+            return plan_during_outage(wanted, found, certs, now_seconds, outage)
+        except Problems as problems:
+            raise Problems(*outage, *problems.args) from None
     stop_at([certs["error"]] if "error" in certs else [])
     # A host that is not the intended one would cause many misleading problems below.
     stop_at(wrong_hosts(wanted, found))
@@ -173,14 +216,13 @@ def make_plan(wanted, found, certs, may_found, now_seconds):
 
     has_data = any(facts["has_data"] for facts in found.values())
     is_founding = may_found and not has_data
-    renew_days = max(int(want["renew_days"]) for want in wanted.values())
-    renew_before_seconds = now_seconds + renew_days * DAY_SECONDS
-    commands = certs_commands(wanted, certs, renew_before_seconds)
+    commands = certs_commands(wanted, certs, renewal_limit(wanted, now_seconds))
     stop_at([
         *missing_members(wanted, found),
         *settings_that_would_be_lost(wanted, found),
         *archivers_that_would_be_lost(wanted, found),
         *wrong_certificates(wanted, found, certs),
+        *skipped_ca_rounds(wanted, found, certs, commands),
         *obstacles_to_issuing(certs, commands),
         *obstacles_to_founding(certs, is_founding),
     ])
@@ -191,24 +233,88 @@ def make_plan(wanted, found, certs, may_found, now_seconds):
     # The new hosts that are to become further voters must be prepared first.
     if all(facts["has_data"] for facts in found.values()):
         stop_at(needed_voters(turns, wanted, found))
-    plan = dict(
+    upgraded = [host for host, node in nodes.items() if "package" in node["changes"]]
+    return complete_plan(
+        wanted, found, certs,
         nodes=nodes,
         turns=turns,
-        archivers=plan_archivers(wanted, found, certs, commands, nodes),
+        archivers=plan_archivers(wanted, found, certs, commands, upgraded),
         has_data=has_data,
         founder=next(iter(wanted)) if is_founding else "",
         needs_admin=is_founding or certs["is_admin_pending"],
-        certs_dir=certs["path"],
         certs_commands=commands,
+        outage=[],
+    )
+
+
+def plan_during_outage(wanted, found, certs, now_seconds, outage):
+    """Returns a plan that only starts archivers on the hosts that are up, if any needs that.
+
+    An archiver is a client, so it cannot cost the majority. None is removed, because the one that
+    should replace it may be on a host that is down.
+    """
+    found = {host: facts for host, facts in found.items() if not is_down(facts)}
+    up = {host: wanted[host] for host in found}
+    if not archive_hosts(up) or not all(found[host]["is_serving"] for host in archive_hosts(up)):
+        raise Problems()
+    stop_at([certs["error"]] if "error" in certs else [])
+    stop_at(wrong_hosts(up, found))
+    commands = certs_commands(up, certs, renewal_limit(wanted, now_seconds))
+    client_commands = [command for command in commands if command[0] == "client"]
+    stop_at([
+        *missing_members(wanted, found),
+        *archivers_that_would_be_lost(up, found),
+        *wrong_certificates(up, found, certs),
+        *skipped_ca_rounds(up, found, certs, commands),
+        *obstacles_to_issuing(certs, client_commands),
+    ])
+    archivers = plan_archivers(wanted, found, certs, client_commands, upgraded=[])
+    if "start" not in archivers.values():
+        raise Problems()
+    return complete_plan(
+        wanted, found, certs,
+        nodes={},
+        turns=[],
+        archivers={host: action for host, action in archivers.items() if action != "remove"},
+        has_data=True,
+        founder="",
+        needs_admin=False,
+        certs_commands=client_commands,
+        outage=outage,
+    )
+
+
+def complete_plan(wanted, found, certs, **plan):
+    """Adds to the decisions in `plan` the files and the descriptions that follow from them."""
+    archivers = [found[host]["archiver"] for host in archive_hosts(wanted) if host in found]
+    plan.update(
+        certs_dir=certs["path"],
         client_settings=client_settings(wanted, certs),
         chaos_file=chaos_file(wanted),
+        archive_labels=archive_labels(wanted, found),
+        demotes_archiver=any(archiver.get("has_needless_admin") for archiver in archivers),
     )
     changes = describe_changes(plan)
-    return dict(plan, has_changes=bool(changes), summary=changes or ["Nothing needs to change."])
+    warnings = [
+        f"Warning: {host} does not rotate its audit log until you install logrotate there."
+        for host, node in plan["nodes"].items()
+        if node["rotation"] and not found[host]["logrotate"]["is_installed"]
+    ]
+    summary = (changes or ["Nothing needs to change."]) + warnings
+    return dict(plan, has_changes=bool(changes), summary=summary)
+
+
+def renewal_limit(wanted, now_seconds):
+    """Returns the time before which a certificate must not expire."""
+    return now_seconds + max(int(want["renew_days"]) for want in wanted.values()) * DAY_SECONDS
+
+
+def is_down(facts):
+    return facts.get("unreachable") or facts.get("failed")
 
 
 def unreachable_hosts(wanted, found):
-    hosts = [host for host in found if found[host].get("unreachable") or found[host].get("failed")]
+    hosts = [host for host in found if is_down(found[host])]
     for host in hosts:
         yield f"{host} cannot be inspected: {found[host]['msg'].strip()}"
         yield "Each host needs SSH, systemd, Python 3, iproute2, and a user who can become root."
@@ -216,6 +322,9 @@ def unreachable_hosts(wanted, found):
             yield (f"If {host} is down, bring it back. If it is lost for good, put a new machine "
                    "in its place, or take it out of the inventory after: "
                    f"kvcli member remove {wanted[host]['name']}")
+            if host in archive_hosts(wanted):
+                yield (f"To move the archiver of {host} meanwhile, name another host in "
+                       "kvraft_archive_hosts, and run the playbook again.")
         else:
             yield "If these hosts are lost, see 'A majority is lost' in docs/operate/backup.md."
 
@@ -330,12 +439,46 @@ def wrong_certificates(wanted, found, certs):
                    "kvraft_certs_dir to the directory with the certificates of this cluster.")
         elif installed and installed["issuer"] not in certs["authorities"]:
             yield (f"{host}: {path} is from another CA than {directory}/ca.crt, so the host may "
-                   "belong to another cluster. Correct the host or kvraft_certs_dir.")
+                   "belong to another cluster. Correct the host or kvraft_certs_dir. If you are "
+                   "replacing the CA, the old one must stay in ca.crt until a run with the new "
+                   "ca.key has succeeded.")
     clients = [f"client-{name}" for name in client_names(wanted)]
     for file in [f"node-{want['name']}" for want in wanted.values()] + clients:
         if certs["issued"].get(file, {}).get("is_revoked"):
             yield (f"{directory}/{file}.pem is revoked. Delete {file}.* there, and the next run "
                    "makes a new key and certificate.")
+
+
+def skipped_ca_rounds(wanted, found, certs, commands):
+    """Checks that the running nodes and archivers can talk to those that get their files first."""
+    files = [("node", want["name"]) for want in wanted.values()]
+    files += [("client", name) for name in client_names(wanted)]
+    reissued = [tuple(command[:2]) for command in commands]
+    issuers = {
+        certs["signer"] if file in reissued else certs["issued"]["-".join(file)]["issuer"]
+        for file in files
+    }
+    directory = certs["path"]
+    for host, facts in found.items():
+        node = facts["certificate"]
+        if not facts["is_serving"] or not node or node["issuer"] not in certs["authorities"]:
+            continue
+        owners = dict(node=node)
+        archiver = facts["archiver"].get("certificate")
+        # One that the nodes refuse already has nothing to lose.
+        if host in archive_hosts(wanted) and archiver and archiver["issuer"] in trusted_cas(node):
+            owners["archiver"] = archiver
+        for owner, installed in owners.items():
+            if issuers - {None} - trusted_cas(installed):
+                yield (f"The {owner} on {host} does not trust the new CA yet. Put the old ca.key "
+                       f"back into {directory}, and first complete a run with both CAs in ca.crt.")
+            elif installed["issuer"] not in certs["authorities"]:
+                yield (f"The {owner} on {host} still has a certificate of the old CA. Put that CA "
+                       f"back into {directory}/ca.crt until a run has succeeded.")
+
+
+def trusted_cas(installed):
+    return {installed["issuer"], *installed["trusted"]}
 
 
 def obstacles_to_issuing(certs, commands):
@@ -360,7 +503,9 @@ def certs_commands(wanted, certs, renew_before_seconds):
     def is_current(issued):
         # Without the key of the CA, somebody else makes the files, and decides whom they trust.
         has_current_cas = issued["has_current_cas"] or not certs["has_ca_key"]
-        return has_current_cas and renew_before_seconds < issued["until_seconds"]
+        has_current_issuer = certs["signer"] in (None, issued["issuer"])
+        is_due = issued["until_seconds"] <= renew_before_seconds
+        return has_current_cas and has_current_issuer and not is_due
 
     commands = [] if certs["authorities"] else [["init"]]
     for want in wanted.values():
@@ -400,10 +545,13 @@ def plan_node(host, wanted, found, certs, commands, now_seconds):
         changes.append("settings")
     if is_reissued or not has_certificate(certs["issued"][f"node-{want['name']}"], installed):
         changes.append("certificate")
+    rotation = audit_rotation(want, facts["logrotate"])
     return dict(
         changes=changes,
         needs_start=bool(changes) or facts["is_restart_pending"] or not facts["is_running"],
         settings=settings,
+        rotation=rotation,
+        changes_rotation=rotation not in (None, facts["logrotate"]["text"]),
         peer_address=address(want, "peer_port"),
         has_data=facts["has_data"],
         has_expired=installed is not None and installed["until_seconds"] <= now_seconds,
@@ -412,15 +560,30 @@ def plan_node(host, wanted, found, certs, commands, now_seconds):
     )
 
 
-def plan_archivers(wanted, found, certs, commands, nodes):
-    """Returns `start`, `keep` or `remove` for each host that has or needs an archiver of ours."""
+def audit_rotation(want, logrotate):
+    """Returns the content of /etc/logrotate.d/kvnode, or None if that file is somebody else's."""
+    if logrotate["text"] and not logrotate["text"].startswith(ROTATION_HEADER):
+        return None
+    path = str(further_settings(want).get("audit-log", ""))
+    # logrotate fails if two of its files name the same log.
+    if not path or any(fnmatch.fnmatch(path, pattern) for pattern in logrotate["other_logs"]):
+        return ""
+    return f"{ROTATION_HEADER}\n{json.dumps(path, ensure_ascii=False)} {ROTATION}"
+
+
+def plan_archivers(wanted, found, certs, commands, upgraded):
+    """Returns `start`, `keep` or `remove` for each host that has or needs an archiver of ours.
+
+    The hosts are in the order of their turns. One without a running archiver is first, because a
+    mistake costs nothing there.
+    """
     archivers = {}
-    for host, facts in found.items():
+    for host, facts in sorted(found.items(), key=lambda item: item[1]["archiver"]["is_running"]):
         present = facts["archiver"]
         if host in archive_hosts(wanted):
             is_current = (
                 present["is_current"]
-                and "package" not in nodes[host]["changes"]
+                and host not in upgraded
                 and present["checksum"] == checksum_of(archive_settings(host, wanted))
                 and ["client", "kvarchive"] not in commands
                 and has_certificate(certs["issued"]["client-kvarchive"], present["certificate"])
@@ -428,11 +591,33 @@ def plan_archivers(wanted, found, certs, commands, nodes):
             archivers[host] = "keep" if is_current else "start"
         elif present["heading"] == ARCHIVE_HEADER:
             archivers[host] = "remove"
-    return archivers
+    # An unchanged archiver that turns out to be broken must not hold up the others.
+    return dict(sorted(archivers.items(), key=lambda item: item[1] != "start"))
+
+
+def archive_labels(wanted, found):
+    """Returns the targets of the inventory's archivers as `kvcli cluster archive` shows them."""
+    labels = []
+    for host in archive_hosts(wanted):
+        target = wanted[host]["archive_target"]
+        if target.startswith("/"):
+            host_name = found[host]["host_name"] if host in found else host
+            labels.append(f"{host_name}:{os.path.normpath(target)}")
+        else:
+            labels.append(target.rstrip("/"))
+    return labels
 
 
 def archive_settings(host, wanted):
     """Returns the content of /etc/kvnode/archive.env, which has secrets."""
+    lines = [ARCHIVE_HEADER]
+    for name, text in archive_variables(host, wanted).items():
+        escaped = re.sub(r'[\\"$`]', r"\\\g<0>", text)
+        lines.append(f'{name}="{escaped}"')
+    return "\n".join(lines) + "\n"
+
+
+def archive_variables(host, wanted):
     want = wanted[host]
     variables = {
         "KVARCHIVE_TARGET": want["archive_target"],
@@ -442,13 +627,60 @@ def archive_settings(host, wanted):
         "KVARCHIVE_TLS": "/etc/kvnode/archive.pem",
         **dict(sorted(want["archive_environment"].items())),
     }
-    lines = [ARCHIVE_HEADER]
-    for name, value in variables.items():
-        if value not in ("", None):
-            text = json.dumps(value) if isinstance(value, bool) else str(value)
-            escaped = re.sub(r'[\\"$`]', r"\\\g<0>", text)
-            lines.append(f'{name}="{escaped}"')
-    return "\n".join(lines) + "\n"
+    return {
+        name: json.dumps(value) if isinstance(value, bool) else str(value)
+        for name, value in variables.items()
+        if value not in ("", None)
+    }
+
+
+def refused_settings(plan, wanted):
+    """Asks the programs on the admin machine about the settings that the plan would change."""
+    mistakes = {}
+    for host, node in plan["nodes"].items():
+        if "settings" in node["changes"] and shutil.which("kvnode"):
+            mistakes[host] = list(refused_by_kvnode(node["settings"]))
+    for host, action in plan["archivers"].items():
+        if action == "start" and shutil.which("kvarchive"):
+            mistakes.setdefault(host, []).extend(refused_by_kvarchive(host, wanted))
+    for mistake in (mistake for own in mistakes.values() for mistake in own):
+        yield f"{listing([host for host in mistakes if mistake in mistakes[host]])}: {mistake}"
+
+
+def refused_by_kvnode(settings):
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:
+        file.write(settings)
+        file.flush()
+        shown = run_program(["kvnode", "config", "show", "--config", file.name], {})
+    for line in shown.stderr.splitlines() if shown.returncode != 0 else []:
+        reason = re.sub(rf"^(kvnode: |error: |{re.escape(file.name)}[:\d]* )*", "", line)
+        if reason.strip():
+            yield f"kvnode refuses kvraft_settings or kvraft_host_settings: {reason}"
+
+
+def refused_by_kvarchive(host, wanted):
+    variables = archive_variables(host, wanted)
+    own = {name: text for name, text in variables.items() if name.startswith("KVARCHIVE_")}
+    # The daily check reads the same file.
+    pages = [run_program(["kvarchive", verb, "--help"], {}).stdout for verb in ("run", "verify")]
+    known = re.findall(r"KVARCHIVE_\w+", "".join(pages))
+    for name in variables:
+        similar = difflib.get_close_matches(name.upper(), known, 1, 0.85)
+        if name not in known and (name in own or similar):
+            hint = f"Did you mean {similar[0]}?" if similar else "See `kvarchive run --help`."
+            yield f"kvarchive has no variable {name}. {hint}"
+    # No such directory can exist, so the program reads its options and ends, without a connection.
+    del own["KVARCHIVE_TLS"]
+    tried = run_program(["kvarchive", "run", "/dev/null/archive"], own)
+    if tried.returncode == WRONG_USAGE:
+        reason = re.sub(r"^(kvarchive: |error: )*", "", tried.stderr.partition("\n")[0])
+        yield f"kvarchive refuses the variables kvraft_archive_*: {reason}"
+
+
+def run_program(command, variables):
+    environment = dict(variables, PATH=os.environ.get("PATH", os.defpath))
+    return subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True,
+                          encoding="utf-8", errors="replace", check=False)
 
 
 def has_package(package, facts):
@@ -508,6 +740,11 @@ def node_settings(host, wanted, found):
         "tls": f"/etc/kvnode/{want['name']}.pem",
         **dict(sorted(further_settings(want).items())),
     }
+    # Nobody can connect to the wildcard address, so a node refuses to announce it.
+    http_host, _, http_port = str(settings.get("listen-http", "")).rpartition(":")
+    http_ip = parse_ip(http_host.strip("[]"))
+    if http_ip and http_ip.is_unspecified:
+        settings.setdefault("advertise-http", address(dict(want, port=http_port), "port"))
     # The JSON of a string, a number, a boolean or a list of them is also valid TOML.
     lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in settings.items()]
     rest = "".join(line + "\n" for line in lines)
@@ -590,6 +827,12 @@ def describe_changes(plan):
     if plan["needs_admin"]:
         lines.append("Create the user admin.")
     lines += [describe(host, "restart the node") for host in plan["turns"]]
+    for host, node in nodes.items():
+        if node["changes_rotation"]:
+            lines.append(f"{host}: {'write' if node['rotation'] else 'remove'} the rule for "
+                         "rotating the audit log.")
+    if plan["demotes_archiver"]:
+        lines.append("Give the user kvarchive the role backup instead of admin.")
     verbs = dict(start="update and start", remove="remove")
     for host, action in plan["archivers"].items():
         if action != "keep":
@@ -667,4 +910,6 @@ class ActionModule(ActionBase):
             return dict(settings=settings)
         found = {host: hostvars[host]["_kvraft_found"] for host in hosts}
         may_found = args["may_found"] is True
-        return make_plan(wanted, found, args["certs"], may_found, time.time())
+        plan = make_plan(wanted, found, args["certs"], may_found, time.time())
+        stop_at(refused_settings(plan, wanted))
+        return plan

@@ -16,6 +16,8 @@ import tarfile
 import zlib
 
 from cryptography import x509  # Ansible itself depends on this library
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
 
 # The values of `e_machine` in the header of an ELF file, with the names that `uname -m` prints.
 ARCHITECTURES = {62: "x86_64", 183: "aarch64"}
@@ -80,12 +82,29 @@ def read_certs(directory, inventory_dir):
     return dict(
         path=directory,
         authorities=[name.rfc4514_string() for name in authorities],
+        signer=find_signer(f"{directory}/ca.key", cas),
         has_ca_key=os.path.exists(f"{directory}/ca.key"),
         has_kvnode=shutil.which("kvnode") is not None,
         is_founded=os.path.exists(f"{directory}/founded"),
         is_admin_pending=os.path.exists(f"{directory}/admin-pending"),
         issued=issued,
     )
+
+
+def find_signer(key_path, cas):
+    """Returns the name of the CA among `cas` that signs new certificates, or None."""
+    def encoded(owner):
+        form = serialization.PublicFormat.SubjectPublicKeyInfo
+        return owner.public_key().public_bytes(serialization.Encoding.DER, form)
+
+    try:
+        key = serialization.load_pem_private_key(read(key_path).encode(), None)
+        for ca in map(load_certificate, blocks(cas, "CERTIFICATE")):
+            if encoded(ca) == encoded(key):
+                return ca.subject.rfc4514_string()
+    except (OSError, ValueError, TypeError, UnsupportedAlgorithm):
+        pass  # kvnode explains that, if a certificate has to be issued
+    return None
 
 
 def describe_bundle(text, cas):
@@ -109,14 +128,17 @@ def describe_bundle(text, cas):
 
 def parse_certificate(facts):
     """Returns the facts of a host with the fields of its certificate. A damaged one is missing."""
+    if "archiver" in facts:
+        facts = dict(facts, archiver=parse_certificate(facts["archiver"]))
     installed = facts.get("certificate")
     if installed is None:
         return facts
     try:
         fields = describe_certificate(load_certificate(installed["pem"]))
+        trusted = [load_certificate(pem).subject.rfc4514_string() for pem in installed["ca_pems"]]
     except ValueError:
         return dict(facts, certificate=None)
-    return dict(facts, certificate=dict(installed, **fields))
+    return dict(facts, certificate=dict(installed, **fields, trusted=trusted))
 
 
 def describe_certificate(certificate):

@@ -33,8 +33,19 @@ options:
   has_cluster:
     description: For the step join, whether any host has data.
     type: bool
+  settings:
+    description: For the step check_settings, the text of the node's new settings.
+    type: str
+  is_changed:
+    description: For the step try_archiver, whether the archiver has got new files.
+    type: bool
+  labels:
+    description: For the step find_unused_archives, the targets that are in use.
+    type: list
+    elements: str
 """
 
+import contextlib
 import glob
 import grp
 import hashlib
@@ -46,6 +57,7 @@ import select
 import shutil
 import socket
 import sys
+import tempfile
 import time
 
 from ansible.module_utils.basic import AnsibleModule
@@ -56,6 +68,16 @@ KVCLI = "/usr/bin/kvcli"
 KVARCHIVE = "/usr/bin/kvarchive"
 ARCHIVE_SETTINGS = "/etc/kvnode/archive.env"
 ARCHIVE_CERTIFICATE = "/etc/kvnode/archive.pem"
+ARCHIVE_FILES = (ARCHIVE_CERTIFICATE, ARCHIVE_SETTINGS)
+ROTATION = "/etc/logrotate.d/kvnode"
+
+# A copy of the archiver's service, which saves once with the new files, and its messages.
+TRIAL_UNIT = "kvarchive-trial.service"
+TRIAL_FILE = "/run/systemd/system/" + TRIAL_UNIT
+TRIAL_LOG = "/run/kvarchive-trial.log"
+
+# The first level of a cluster that has the role `backup`.
+BACKUP_LEVEL = 7
 
 # This file exists from the first change of a node's files until its restart, so that the next run
 # finishes an interrupted one. A reboot restarts the node too, and empties /run.
@@ -72,10 +94,13 @@ SETTLE_SECONDS = 3
 # The limit for things that take a moment if they work at all, such as opening a connection.
 SHORT_WAIT_SECONDS = 30
 
+# The exit code of `kvcli user whoami` for a client that is not a user.
+NO = 1
+
 # The exit code of kvcli for a request that the client has no role for.
 REFUSED = 5
 
-# The exit code of `kvarchive status` for an archive that is up to date, but has a gap.
+# The exit code of kvarchive for an archive that is up to date, but has a gap.
 GAP = 7
 
 
@@ -120,6 +145,19 @@ def members_of(status):
     return [node for node in status["nodes"] if node["voter"] is not None]
 
 
+def archiver_rights(user, level):
+    """Compares the archiver's `user`, which may be None, with what it needs at this level."""
+    roles = [role["role"] for role in (user or {}).get("roles", []) if role["prefix"] == ""]
+    can_be_backup = level >= BACKUP_LEVEL
+    return dict(
+        is_unknown=user is None,
+        is_admin="admin" in roles,
+        can_be_backup=can_be_backup,
+        lacks_role=("backup" if can_be_backup else "admin") not in roles,
+        has_needless_admin=can_be_backup and "admin" in roles,
+    )
+
+
 class Node:
     """The node of this host. Each public method is a step, and returns the module's result."""
 
@@ -139,7 +177,9 @@ class Node:
         hosts = [split_address(endpoint)[0] for endpoint in self.params["endpoints"]]
         files = glob.glob("/usr/bin/kv*") + glob.glob("/usr/lib/systemd/system/kv*")
         is_serving = self._is_serving()
+        members = self._describe_members() if is_serving else []
         return dict(
+            host_name=platform.node(),
             architecture=platform.machine(),
             addresses=self._own_addresses(),
             resolved={host: resolve(host) for host in hosts},
@@ -155,9 +195,19 @@ class Node:
             other_nodes=self._other_nodes(),
             settings=self._describe_settings(),
             certificate=self._describe_certificate(self.certificate),
-            archiver=self._describe_archiver(),
-            members=self._describe_members() if is_serving else [],
+            archiver=self._describe_archiver(any(row["role"] == "leader" for row in members)),
+            logrotate=self._describe_logrotate(),
+            members=members,
         )
+
+    def check_settings(self):
+        """Checks new settings with the present program and certificate. It changes nothing."""
+        with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir="/run") as file:
+            file.write(self.params["settings"])
+            file.flush()
+            os.chmod(file.name, 0o644)
+            self._check(file.name, self.certificate)
+        return {}
 
     def install(self):
         """Installs the package or the tarball, which restarts nothing."""
@@ -270,49 +320,173 @@ class Node:
         return dict(changed=True)
 
     def try_archiver(self):
-        """Finds out whether the archiver's user lacks the role of an admin."""
-        code, _, error = self._kvcli("user", "list", certificate=ARCHIVE_CERTIFICATE)
-        if code not in (0, REFUSED):
-            raise Trouble(f"{self.name} cannot use the archiver's certificate: {error.strip()}")
-        return dict(is_refused=code == REFUSED)
+        """Finds out which role the archiver's user lacks, or no longer needs."""
+        def obstacle():
+            level = self._level()
+            is_rising = level["pinned"] is None and level["level"] < level["supported"]
+            return "the level is about to rise" if is_rising else None
+
+        wait_for(obstacle, self._short_wait_seconds())
+        suffix = ".new" if self.params["is_changed"] else ""
+        return self._archiver_rights(ARCHIVE_CERTIFICATE + suffix)
 
     def start_archiver(self):
-        """Restarts the archiver unless it runs with its present files, and waits until it works."""
-        environment = read_environment(ARCHIVE_SETTINGS)
+        """Starts the archiver with the files archive.env.new and archive.pem.new, if they work.
+
+        The old process goes on until a trial with the new files has written to the target.
+        """
+        self._hide_secrets()
+        try:
+            # The previous release has no such command, so only its archive can show that it works.
+            has_trial = self._try(KVARCHIVE, "save", "--help")[0] == 0
+            if has_trial:
+                self._save_with_new_files()
+            self._switch_archiver(must_check_archive=not has_trial)
+        finally:
+            remove_spare_archive_files()
+        return dict(changed=True)
+
+    def check_archiver(self):
+        """Waits until the archiver runs, and its archive is up to date."""
+        def trouble(why, messages):
+            return Trouble(
+                f"The archiver on {self.name} does not work: {why}",
+                *messages,
+                "No further archiver was touched. Remove the cause, and run the playbook again.",
+            )
+
+        self._hide_secrets()
+        remove_spare_archive_files()
+        self._wait_for_archive(trouble)
+        return {}
+
+    def remove_archiver(self):
+        """Stops the archiver, and deletes its settings and certificate. The archive remains."""
+        self._stop_archiver()
+        remove_spare_archive_files()
+        remove(ARCHIVE_CERTIFICATE)
+        remove(ARCHIVE_SETTINGS)
+        return dict(changed=True)
+
+    def find_unused_archives(self):
+        """Returns advice for each archive that the cluster knows, but the inventory does not."""
+        code, archives, _ = self._kvcli("cluster", "archive", "-o", "json")
+        return dict(hints=[
+            f"The nodes keep their log for {archive['target']}, which the inventory does not name. "
+            f"If no other archiver uses it, run: kvcli cluster archive --forget {archive['id']}"
+            for archive in (json.loads(archives) if code == 0 else [])
+            if archive["target"].rstrip("/") not in self.params["labels"]
+        ])
+
+    def _archiver_rights(self, certificate):
+        # A cluster without an admin refuses nobody. It must not get one, which would turn on roles.
+        code, _, error = self._kvcli("user", "list")
+        if code == 0:
+            return {}
+        if code == REFUSED:
+            code, user, error = self._kvcli("user", "whoami", "-o", "json", certificate=certificate)
+            if code in (0, NO, REFUSED):
+                user = json.loads(user) if code == 0 else None
+                return archiver_rights(user, self._level()["level"])
+        raise Trouble(f"{self.name} cannot ask for the roles of the archiver: {error.strip()}")
+
+    def _level(self):
+        code, level, error = self._kvcli("cluster", "level", "-o", "json")
+        if code != 0:
+            raise Trouble(f"{self.name} cannot ask for the cluster's level: {error.strip()}")
+        return json.loads(level)
+
+    def _hide_secrets(self):
         # A server may quote the credentials in its error. Ansible hides these values in the result.
-        self.module.no_log_values.update(
-            value for name, value in environment.items() if re.search("KEY|TOKEN", name)
-        )
-        must_start = not self._is_archiver_current()
-        if must_start:
+        for path in (ARCHIVE_SETTINGS, ARCHIVE_SETTINGS + ".new"):
+            for name, value in read_environment(path).items():
+                if re.search("KEY|TOKEN|SECRET", name):
+                    self.module.no_log_values.add(value)
+
+    def _save_with_new_files(self):
+        """Runs `kvarchive save`, which always uploads something, in the sandbox of the service."""
+        def obstacle():
+            is_running = self._property("SubState", TRIAL_UNIT) == "running"
+            return "it has not finished within kvraft_timeout_seconds" if is_running else None
+
+        self._end_trial()
+        try:
+            write(TRIAL_FILE, trial_unit(self._run("systemctl", "cat", "kvarchive")))
+            self._run("systemctl", "daemon-reload")
+            code, _, error = self._try("systemctl", "start", TRIAL_UNIT)
+            why = wait_for(obstacle, self.params["timeout_seconds"]) if code == 0 else error.strip()
+            if why is None and self._property("SubState", TRIAL_UNIT) != "exited":
+                why = "`kvarchive save` has failed"
+            if why is not None:
+                raise self._archiver_refusal(why, read(TRIAL_LOG).splitlines()[-8:])
+        finally:
+            self._end_trial()
+
+    def _end_trial(self):
+        if os.path.exists(TRIAL_FILE):
+            self._try("systemctl", "stop", TRIAL_UNIT)
+            self._try("systemctl", "reset-failed", TRIAL_UNIT)
+            remove(TRIAL_FILE)
+            self._try("systemctl", "daemon-reload")
+        remove(TRIAL_LOG)
+
+    def _switch_archiver(self, must_check_archive):
+        """Restarts the archiver with the new files, and with the old ones unless it then lasts."""
+        was_enabled = self._property("UnitFileState", "kvarchive") == "enabled"
+        was_running = self._pid("kvarchive") != 0
+        for path in ARCHIVE_FILES:
+            remove(path + ".old")
+            if os.path.exists(path):
+                os.link(path, path + ".old")
+        try:
+            for path in ARCHIVE_FILES:
+                replace(path + ".new", path)
             self._run("systemctl", "enable", "kvarchive")
             self._run("systemctl", "restart", "kvarchive")
+            pid = self._pid("kvarchive")
+            time.sleep(SETTLE_SECONDS)
+            if pid == 0 or self._pid("kvarchive") != pid:
+                raise self._archiver_refusal("it has stopped", self._journal("kvarchive"))
+            if must_check_archive:
+                self._wait_for_archive(self._archiver_refusal)
+        except (Trouble, OSError):
+            self._stop_archiver()
+            for path in ARCHIVE_FILES:
+                if os.path.exists(path + ".old"):
+                    os.rename(path + ".old", path)
+                else:
+                    remove(path)
+            if was_enabled:
+                self._try("systemctl", "enable", "kvarchive")
+            if was_enabled or was_running:
+                self._try("systemctl", "start", "kvarchive")
+            raise
 
-        def trouble(why):
-            return Trouble(
-                f"The nodes are healthy, but the archiver on {self.name} does not work: {why}",
-                *self._journal("kvarchive"),
-                "Correct the variables kvraft_archive_*, and run the playbook again.",
-            )
+    def _stop_archiver(self):
+        # After a return to an old package there is no unit file, and so these may fail.
+        self._try("systemctl", "stop", "kvarchive")
+        self._try("systemctl", "disable", "kvarchive")
+
+    def _archiver_refusal(self, why, messages):
+        return Trouble(
+            f"The archiver on {self.name} does not work with the new files: {why}",
+            *messages,
+            f"{self.name} keeps its old settings, and no further archiver was touched.",
+            "Correct the variables kvraft_archive_*, and run the playbook again.",
+        )
+
+    def _wait_for_archive(self, trouble):
+        """Waits until the archiver runs and its archive is up to date, or raises `trouble(...)`."""
+        environment = read_environment(ARCHIVE_SETTINGS)
 
         def obstacle():
             if self._property("ActiveState", "kvarchive") == "failed":
-                raise trouble("it has stopped")
+                raise trouble("it has stopped", self._journal("kvarchive"))
             return self._obstacle_to_archiving(environment)
 
         why = wait_for(obstacle, self.params["timeout_seconds"])
         if why is not None:
-            raise trouble(why)
-        return dict(changed=must_start)
-
-    def remove_archiver(self):
-        """Stops the archiver, and deletes its settings and certificate. The archive remains."""
-        # After a return to an old package there is no unit file, and so these may fail.
-        self._try("systemctl", "stop", "kvarchive")
-        self._try("systemctl", "disable", "kvarchive")
-        remove(ARCHIVE_CERTIFICATE)
-        remove(ARCHIVE_SETTINGS)
-        return dict(changed=True)
+            raise trouble(why, self._journal("kvarchive"))
 
     def _obstacle_to_archiving(self, environment):
         """Returns why the archiver does not run or the archive is not up to date, or None."""
@@ -339,23 +513,37 @@ class Node:
         started = self._archiver_start_time()
         return not self._is_newer_than_process(pid, KVARCHIVE) and all(
             os.path.exists(path) and os.path.getctime(path) < started
-            for path in (ARCHIVE_SETTINGS, ARCHIVE_CERTIFICATE)
+            for path in ARCHIVE_FILES
         )
 
     def _archiver_start_time(self):
         microseconds = int(self._property("ExecMainStartTimestampMonotonic", "kvarchive"))
         return time.time() - time.monotonic() + microseconds / 1e6
 
-    def _describe_archiver(self):
+    def _describe_archiver(self, has_leader):
         if not os.path.exists(ARCHIVE_SETTINGS):
-            return dict(heading=None, is_current=False)
-        first_line = read(ARCHIVE_SETTINGS).partition("\n")[0]
+            return dict(heading=None, is_current=False, is_running=False)
+        rights = {}
+        if has_leader:
+            with contextlib.suppress(Trouble):  # the archiver's turn reports it
+                rights = self._archiver_rights(ARCHIVE_CERTIFICATE)
         return dict(
-            # Any other line may have a secret.
-            heading=first_line if first_line.startswith("# Written by Ansible") else "",
+            heading=archive_heading(),
             checksum=checksum(ARCHIVE_SETTINGS),
             certificate=self._describe_certificate(ARCHIVE_CERTIFICATE),
             is_current=self._is_archiver_current(),
+            is_running=self._pid("kvarchive") != 0,
+            has_needless_admin=rights.get("has_needless_admin", False),
+        )
+
+    def _describe_logrotate(self):
+        paths = ["/etc/logrotate.conf", *glob.glob("/etc/logrotate.d/*")]
+        texts = [read(path) for path in paths if path != ROTATION and os.path.isfile(path)]
+        lines = re.findall(r"""(?m)^\s*["']?/.*""", "\n".join(texts))
+        return dict(
+            is_installed=shutil.which("logrotate") is not None,
+            text=read(ROTATION),
+            other_logs=re.findall(r"""/[^\s"'{]+""", "\n".join(lines)),
         )
 
     def _switch(self, guard):
@@ -402,9 +590,13 @@ class Node:
             raise Trouble(f"{self.name} is not well: {why}", *self._diagnosis())
 
     def _install_deb(self, package):
+        # The package would restart the archiver at once. Ours has to wait for its turn, and this
+        # variable makes systemctl ignore the package's commands.
+        offline = ["env", "SYSTEMD_OFFLINE=1"] if archive_heading() else []
+
         # apt-get would skip a package that was built again under the same version.
         def obstacle():
-            code, _, error = self._try("dpkg", "--install", package)
+            code, _, error = self._try(*offline, "dpkg", "--install", package)
             if code != 0 and "lock" not in error:
                 raise Trouble("The package cannot be installed.", *error.splitlines())
             return error.strip() if code != 0 else None
@@ -412,6 +604,7 @@ class Node:
         why = wait_for(obstacle, self.params["timeout_seconds"])
         if why is not None:
             raise Trouble(f"Another program keeps dpkg busy: {why}")
+        self._run("systemctl", "daemon-reload")
 
     def _install_tarball(self, package):
         self._run("tar", "--extract", "--file", package, "--directory", "/usr",
@@ -562,13 +755,14 @@ class Node:
     def _describe_certificate(self, path):
         # The file also has the private key, which must not get into the result.
         pattern = r"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----"
-        found = re.search(pattern, read(path))
-        if found is None:
+        found = re.findall(pattern, read(path))
+        if not found:
             return None
         stat = os.stat(path)
         return dict(
             checksum=checksum(path),
-            pem=found.group(),
+            pem=found[0],
+            ca_pems=found[1:],
             has_right_mode=stat.st_mode & 0o777 == 0o640 and stat.st_gid == service_group_id(),
         )
 
@@ -618,6 +812,34 @@ def has_ansible_left():
     poll = select.poll()
     poll.register(sys.stdout, 0)  # errors and hang-ups are always reported
     return bool(poll.poll(0))
+
+
+def trial_unit(service):
+    """Returns the unit for a trial, given the archiver's own with all that was added to it."""
+    return "\n".join([
+        service.replace(ARCHIVE_SETTINGS, ARCHIVE_SETTINGS + ".new"),
+        "[Service]",
+        "ExecStart=",
+        f"ExecStart={KVARCHIVE} save --tls {ARCHIVE_CERTIFICATE}.new",
+        f"SuccessExitStatus={GAP}",
+        "Restart=no",
+        "RemainAfterExit=yes",
+        f"StandardError=append:{TRIAL_LOG}",
+        "",
+    ])
+
+
+def archive_heading():
+    """Returns the first line of the archiver's settings if the role has written them, or ""."""
+    # Any other line may have a secret.
+    first_line = read(ARCHIVE_SETTINGS).partition("\n")[0]
+    return first_line if first_line.startswith("# Written by Ansible") else ""
+
+
+def remove_spare_archive_files():
+    for path in ARCHIVE_FILES:
+        remove(path + ".new")
+        remove(path + ".old")
 
 
 def has_data(data_dir):
@@ -693,6 +915,12 @@ def replace(new, path):
     os.rename(new, path)
 
 
+def write(path, text):
+    # The unit of the archiver may have got secrets from `systemctl edit`.
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+        file.write(text)
+
+
 def touch(path):
     open(path, "a").close()
 
@@ -712,8 +940,11 @@ def main():
             package=dict(type="path"),
             peer_address=dict(type="str"),
             has_cluster=dict(type="bool"),
+            settings=dict(type="str"),
+            is_changed=dict(type="bool"),
+            labels=dict(type="list", elements="str"),
         ),
-        supports_check_mode=True,  # where the role only runs `inspect`
+        supports_check_mode=True,  # where the role only runs `inspect` and `check_settings`
     )
     # The programs must see neither the variables nor the settings of whoever has logged in.
     for variable in list(os.environ):

@@ -13,3 +13,12 @@
         apply:
           any_errors_fatal: true
       when: not ansible_check_mode
+
+    - name: Fail because a host is down
+      ansible.builtin.assert:
+        that: _kvraft_plan.outage | length == 0
+        fail_msg: "{{ [_kvraft_outcome] + _kvraft_plan.outage }}"
+      vars:
+        _kvraft_outcome: A host is down, so this run has dealt only with the archivers.
+      run_once: true # noqa: run-once[task]
+      when: _kvraft_plan.outage | length > 0

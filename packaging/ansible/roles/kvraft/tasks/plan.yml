@@ -72,6 +72,15 @@
   run_once: true # noqa: run-once[task]
   register: _kvraft_plan
 
+# With a new package or certificate, the host can check its settings only in its turn.
+- name: Check the new settings on their host
+  kvraft_node:
+    step: check_settings
+    name: "{{ kvraft_name }}"
+    endpoints: "{{ _kvraft_inventory.endpoints }}"
+    settings: "{{ _kvraft_plan.nodes[inventory_hostname].settings }}"
+  when: _kvraft_plan.nodes.get(inventory_hostname, {}).get('changes') == ['settings']
+
 - name: Show the plan
   ansible.builtin.debug:
     msg: "{{ _kvraft_plan.summary }}"
