@@ -62,12 +62,8 @@ impl SpanKey {
     /// Returns the key's record at the start of the span, without its version and positions.
     pub fn into_earlier(self) -> Option<KeyRecord> {
         let EarlierValue { value, lease, remaining_ms } = self.earlier?;
-        let mut record = KeyRecord::default();
-        record.key = self.key;
-        record.value = value;
-        record.lease = lease.map(LeaseId);
-        record.remaining_ms = remaining_ms;
-        Some(record)
+        let lease = lease.map(LeaseId);
+        Some(KeyRecord { key: self.key, value, lease, remaining_ms, ..KeyRecord::default() })
     }
 }
 
