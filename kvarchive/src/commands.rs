@@ -87,9 +87,9 @@ fn several_clusters<'a>(catalogs: impl Iterator<Item = &'a Catalog>) -> Failure 
     Exit::Usage.with_message(message)
 }
 
-/// Returns where a replay must stop to restore the moment `at`. Fails with a message for the user
-/// if the archive cannot restore it.
-fn goal(catalog: &Catalog, at: Moment) -> Result<Goal, String> {
+/// Returns where a replay must stop to restore the moment `at`, which `option` has given. Fails
+/// with a message for the user if the archive cannot restore it.
+fn goal(catalog: &Catalog, at: Moment, option: &str) -> Result<Goal, String> {
     let stretches = catalog.stretches();
     let Some(newest) = stretches.last() else {
         return Err("it has no complete base yet".to_owned());
@@ -110,12 +110,13 @@ fn goal(catalog: &Catalog, at: Moment) -> Result<Goal, String> {
         match catalog.damaged.iter().filter(|it| before.last < it.last).min_by_key(|it| it.last) {
             Some(damaged) => format!("{} is cut, renamed or foreign", damaged.path),
             None if before == newest && catalog.log_end() <= Some(newest.last) => {
-                "the archive ends there".to_owned()
+                "the archive ends there until the next upload or `kvarchive save`".to_owned()
             }
             None => "a gap follows".to_owned(),
         };
     Err(format!(
-        "the log leads only to position {last}, not to {}: {why}. `--at {last}` gives that state",
+        "the log leads only to position {last}, not to {}: {why}. `{option} {last}` gives that \
+         state",
         position.0
     ))
 }

@@ -142,7 +142,9 @@ pub(crate) fn generate(path: &Path) -> Result<(), Failure> {
     let shown = path.display();
     write().map_err(|error| match error {
         NewFileError::Io(_) => Exit::Local.with_message(format!("{shown} {error}")),
-        _ => Exit::Usage.with_message(format!("{shown} exists already: choose another name")),
+        _ => Exit::Usage.with_message(format!(
+            "{shown} exists already. To print its public key again: grep -o 'age1.*' {shown}"
+        )),
     })?;
     crate::log(format_args!(
         "{shown} has the private key. Nothing can be restored without it, so keep a copy away \

@@ -80,6 +80,10 @@ impl Target {
                 let shown = format!("the directory {}", path.display());
                 (open_directory(text).map_err(unusable)?, Place::Directory(path), shown)
             }
+            None if FilePath::new(text).is_file() => {
+                let why = "this is a file, not an archive's directory. `kvcli load` reads a backup";
+                return Err(unusable(why.to_owned()));
+            }
             None => {
                 let message = format!("{text}: there is no such directory");
                 return Err(Exit::Target.with_message(message));

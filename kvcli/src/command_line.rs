@@ -615,7 +615,7 @@ pub(crate) enum ClusterCommand {
     /// List the archives for which the nodes keep log, with their ages.
     Archive {
         /// Keep no more log for this archive, unless an archiver reports it again.
-        #[arg(long, value_name = "ID")]
+        #[arg(long, value_name = "ID", value_parser = parse_archive_id)]
         forget: Option<wire::ArchiveId>,
     },
 }
@@ -625,6 +625,10 @@ pub(crate) enum ClusterCommand {
 pub(crate) enum Pin {
     Unpinned,
     At(u16),
+}
+
+fn parse_archive_id(text: &str) -> Result<wire::ArchiveId, &'static str> {
+    text.parse().map_err(|_| "expected the first column of `kvcli cluster archive`")
 }
 
 fn parse_budget(text: &str) -> Result<u64, String> {

@@ -12,7 +12,7 @@ use std::io::{self, Read, Write};
 use data::SnapshotMeta;
 use raft::{ClusterId, EntryId, Index};
 use wire::snapshot::Dated;
-use wire::{Command, EventsRead, KeyEvent, KeyRecord, LEVEL_MAX, RangeRead};
+use wire::{Command, EventsRead, KeyEvent, KeyRecord, LEVEL_MAX, RangeRead, User};
 
 use crate::error::{NodeError, TooOld};
 use crate::limits::{Bounds, PAGE_BYTES_MAX, PAGE_STEPS_MAX};
@@ -26,8 +26,10 @@ pub struct Replay {
     cluster_id: ClusterId,
     /// Whether the last applied entry has changed any key.
     has_changed_keys: bool,
-    /// The payload of the last applied entry, if it has changed any user.
-    user_change: Option<Vec<u8>>,
+    /// The users after the last applied entry.
+    users: Vec<User>,
+    /// If that entry has changed any user, its payload and the users before it.
+    user_change: Option<(Vec<u8>, Vec<User>)>,
 }
 
 impl Replay {
@@ -41,10 +43,12 @@ impl Replay {
         // The members stay, because they decide whether an entry may raise the level.
         let (state, summary) = load_backup(backup::Reader::new(base)?.with_replies(), |_| {})?;
         let cluster_id = summary.cluster_id;
+        let users = state.users.list();
         Ok(Replay {
             state: state.bounded(bounds),
             cluster_id,
             has_changed_keys: false,
+            users,
             user_change: None,
         })
     }
@@ -80,7 +84,9 @@ impl Replay {
         let added_bytes = self.state.keyspace.history.added_bytes();
         let users = self.state.users.digest();
         apply_next(&mut self.state, entry, LEVEL_MAX)?;
-        self.user_change = (users != self.state.users.digest()).then(|| payload(entry).to_vec());
+        self.user_change = (users != self.state.users.digest()).then(|| {
+            (payload(entry).to_vec(), std::mem::replace(&mut self.users, self.state.users.list()))
+        });
         self.has_changed_keys = added_bytes != self.state.keyspace.history.added_bytes();
         // No client waits for a lock here.
         self.state.keyspace.locks.take_changed();
@@ -110,9 +116,11 @@ impl Replay {
         }
     }
 
-    /// Returns the command of the last applied entry, if it has changed any user.
-    pub fn last_user_change(&self) -> Option<Command<'_>> {
-        Command::decode(self.user_change.as_ref()?).ok()
+    /// Returns the command of the last applied entry and the users before it, if it has changed any
+    /// user.
+    pub fn last_user_change(&self) -> Option<(Command<'_>, &[User])> {
+        let (payload, before) = self.user_change.as_ref()?;
+        Some((Command::decode(payload).ok()?, before))
     }
 
     /// Returns the records of `range` as of `position`, or `None` if the key history does not reach

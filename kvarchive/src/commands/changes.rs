@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use cli::escape;
 use node::Replay;
 use raft::{EntryHeader, Index};
-use wire::{Change, Command, EventsRead, Op, RangeRead, UserOp};
+use wire::{Change, Command, EventsRead, Op, RangeRead, Role, User, UserOp};
 
 use crate::catalog::timeline::{Goal, Timeline};
 use crate::catalog::{Catalog, Stretch};
@@ -183,19 +183,26 @@ impl Printer {
     }
 }
 
-/// Returns the user that a command changes, and the change in the words of `kvcli user`.
-fn describe_user_change(command: Command<'_>) -> Option<(&str, Vec<u8>)> {
+/// Returns the user that a command changes, and the change in the words of `kvcli user`. A removal
+/// also names the roles that the user had `before`.
+fn describe_user_change<'a>(
+    (command, before): (Command<'a>, &[User]),
+) -> Option<(&'a str, Vec<u8>)> {
     if let Command::AddAdmin { .. } = command {
         return Some(("admin", b"add as the first admin".to_vec()));
     }
     let (.., Op::User(op)) = command.into_write()? else { return None };
-    let of_role = |verb: &str, role: wire::Role, prefix: &[u8]| {
+    let of_role = |words: &str, role: Role, prefix: &[u8]| {
         let keys = if prefix.is_empty() { b"--all" } else { prefix };
-        [verb.as_bytes(), role.name().as_bytes(), keys].join(&b' ')
+        [words.as_bytes(), role.name().as_bytes(), keys].join(&b' ')
     };
     let action = match op {
         UserOp::Add { .. } => "add".into(),
-        UserOp::Remove { .. } => "remove".into(),
+        UserOp::Remove { name } => {
+            let grants = before.iter().filter(|user| user.name == name).flat_map(|it| &it.grants);
+            let lost = grants.flat_map(|grant| of_role("; had", grant.role, &grant.prefix));
+            "remove".bytes().chain(lost).collect()
+        }
         UserOp::AddToken { .. } => "token".into(),
         UserOp::SetToken { .. } => "token --replace".into(),
         UserOp::RevokeTokens { .. } => "revoke-tokens".into(),

@@ -26,7 +26,8 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     if args.at == Moment::Latest && catalogs.len() > 1 {
         return Err(super::several_clusters(catalogs.iter()));
     }
-    let (catalog, goal) = super::choose(&catalogs, |catalog| super::goal(catalog, args.at))?;
+    let (catalog, goal) =
+        super::choose(&catalogs, |catalog| super::goal(catalog, args.at, "--at"))?;
     let mut reader = Reader::new(&target, &keys, catalog);
     let extracted = extract(&mut reader, goal, &mut output, args);
     reader.progress.clear();

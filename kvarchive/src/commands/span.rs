@@ -33,15 +33,20 @@ pub(crate) fn run(args: &SpanArgs) -> Result<(), Failure> {
         )));
     }
     let catalogs = super::catalogs(&target, &args.source)?;
+    let backwards = || Err(Exit::Usage.with_message("--until is earlier than --to"));
+    if let (Moment::WallMs(to_ms), Moment::WallMs(until_ms)) = (args.to, args.until)
+        && until_ms < to_ms
+    {
+        return backwards();
+    }
     let (catalog, [start, end]) = super::choose(&catalogs, |catalog| {
-        Ok([super::goal(catalog, args.to)?, super::goal(catalog, args.until)?])
+        let goal = |option, moment| {
+            super::goal(catalog, moment, option).map_err(|why| format!("{option}: {why}"))
+        };
+        Ok([goal("--to", args.to)?, goal("--until", args.until)?])
     })?;
-    let is_backwards = match (args.to, args.until) {
-        (Moment::WallMs(to_ms), Moment::WallMs(until_ms)) => until_ms < to_ms,
-        _ => end.until < start.from,
-    };
-    if is_backwards {
-        return Err(Exit::Usage.with_message("--until is earlier than --to"));
+    if end.until < start.from {
+        return backwards();
     }
     let mut reader = Reader::new(&target, &keys, catalog);
     super::clock_jumps::check(&mut reader, &[(args.to, start), (args.until, end)])?;

@@ -86,7 +86,9 @@ fn a_revert_from_the_archive_undoes_a_span_and_leaves_alone_what_was_written_sin
     site.revert(&format!("--prefix a/ {span}")).expect_code(2).expect_output(&["--yes"]);
     let left_alone = ["alone: a/back", "alone: a/gone", "alone: a/newer", "alone: a/too"];
     site.revert(&format!("--prefix a/ {span} --dry-run")).expect_code(0).expect_output(&left_alone);
-    site.revert(&format!("a/change {span} --yes")).expect_code(0);
+    site.revert(&format!("a/ {span} --yes"))
+        .expect_code(0)
+        .expect_output(&["did you mean --prefix"]);
     assert_eq!(site.keys(), before);
 
     for reverted in ["3\n", "0\n"] {
@@ -154,10 +156,14 @@ fn a_revert_from_the_archive_gives_a_deleted_key_its_time_left_and_leaves_out_an
 #[test]
 fn a_revert_refuses_a_span_that_the_archive_of_this_cluster_does_not_have() {
     let site = Site::start();
+    let saved = site.write("put b 1");
+    site.save();
     let start = site.write("put a 1");
     let end = site.write("put a 2");
     let span = format!("a --to {start} --until {end} --yes");
     site.revert(&span).expect_code(1).expect_output(&["the archive ends there"]);
+    let open_ended = site.revert(&format!("a --to {saved} --until now --dry-run")).expect_code(0);
+    open_ended.expect_output(&["later changes of these keys stay"]);
     site.save();
     site.revert(&format!("a --to {start} --yes")).expect_code(2).expect_output(&["--until"]);
     let backwards = site.revert(&format!("a --to {end} --until {start} --yes"));
@@ -177,7 +183,8 @@ fn changes_lists_the_changes_of_users_unless_it_is_given_a_prefix() {
         Vec::from_iter(listed.lines().map(|row| row.splitn(3, '\t').last().unwrap().to_owned()))
     };
     let put = "put\tapp/k\tv";
-    let all = ["user\tapp\tadd", "user\tapp\tgrant write app/", put, "user\tapp\tremove"];
+    let all =
+        ["user\tapp\tadd", "user\tapp\tgrant write app/", put, "user\tapp\tremove; had write app/"];
     assert_eq!(rows(""), all);
     assert_eq!(rows("--prefix app"), [put]);
 }

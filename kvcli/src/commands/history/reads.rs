@@ -31,8 +31,8 @@ pub(crate) fn explain(mut failure: Failure) -> Failure {
     if let Failure::Clerk { error: ClerkError::PositionGone { oldest }, hint, .. } = &mut failure {
         *hint = Some(format!(
             "the oldest position that can be read is {}, and a role shows nothing from before its \
-             grant; for older values: kvcli revert --archive TARGET, or kvcli load BACKUP --prefix \
-             PREFIX --dry-run",
+             grant; for older values: kvcli revert --archive TARGET --until WHEN, or kvcli load \
+             BACKUP --prefix PREFIX --dry-run",
             oldest.0
         ));
     }

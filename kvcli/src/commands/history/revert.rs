@@ -53,7 +53,7 @@ pub(crate) struct RevertArgs {
     #[arg(required_unless_present = "plan")]
     target: Option<At>,
     /// Undo only the changes up to this position, age or time, and leave alone the keys that were
-    /// written since.
+    /// written since. With --archive, `now` is the end of the archive.
     #[arg(long, value_name = "WHEN", value_parser = parse_at)]
     until: Option<At>,
     #[command(flatten)]
@@ -92,8 +92,8 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
                 .into(),
         ));
     }
-    let Plan { steps, expired, seen, source } = plan(keys, args, settings)?;
-    if steps.is_empty() && expired == 0 && args.until.is_none() {
+    let Plan { steps, expired, left_alone, seen, source } = plan(keys, args, settings)?;
+    if steps.is_empty() && expired == 0 && left_alone == 0 {
         prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
         prefixes::warn_of_wildcard(args.prefix.as_deref().unwrap_or_default().as_bytes(), settings);
     }
@@ -152,6 +152,8 @@ struct Plan {
     steps: Vec<Step>,
     /// The number of keys that are left out because of their lease.
     expired: usize,
+    /// The number of keys that were written after `--until`.
+    left_alone: usize,
     /// The position at which the present keys were read.
     seen: Index,
     /// The options that name the same past again.
@@ -168,16 +170,18 @@ fn plan(keys: RangeRead, args: &RevertArgs, settings: &Settings) -> Result<Plan,
         let differences = std::iter::from_fn(|| all.next().transpose());
         let (steps, expired) = make_steps(differences, &positions, args, settings)?;
         let source = format!("--to {}", positions.after.0);
-        return Ok(Plan { steps, expired, seen: positions.before, source });
+        return Ok(Plan { steps, expired, left_alone: 0, seen: positions.before, source });
     };
     let span = Sides { before: target, after: until };
     let Undo { positions, end, differences, left_alone } =
         Undo::find(&keys, &span, &args.archive, settings)?;
+    let summary = format!("the span: after position {}, up to {}", positions.after.0, end.0);
+    output::summary(&mut io::stderr(), settings.mode, &summary)?;
     let (steps, expired) = make_steps(differences.into_iter().map(Ok), &positions, args, settings)?;
     let reasons = left_alone.iter().map(|key| (escape(key), "it was written since"));
     name_keys("left alone", &Vec::from_iter(reasons), args, settings);
     let source = format!("--to {} --until {}{}", positions.after.0, end.0, args.archive.words());
-    Ok(Plan { steps, expired, seen: positions.before, source })
+    Ok(Plan { steps, expired, left_alone: left_alone.len(), seen: positions.before, source })
 }
 
 /// Computes the steps of a revert, and prints a preview. Also returns the number of keys that are

@@ -39,10 +39,19 @@ impl Undo {
         };
         let mut present = Records::open(keys.clone(), settings)?;
         let has_deletes = span.keys.iter().any(|key| key.end_version.is_none());
-        let written = match has_deletes {
+        let is_open_ended = at.after == At::Now && archive.is_given();
+        let written = match has_deletes || is_open_ended {
             true => written_after(Index(span.followed_until), keys, settings)?,
             false => BTreeSet::new(),
         };
+        if is_open_ended && !written.is_empty() {
+            let warning = format!(
+                "the archive ends at position {}, so later changes of these keys stay. To undo \
+                 them too, wait for the next upload, or run `kvarchive save`",
+                span.end
+            );
+            output::warn(settings.mode, &warning);
+        }
         let mut undo = Undo {
             positions: Sides { before: present.position, after: Index(span.start) },
             end: Index(span.end),
