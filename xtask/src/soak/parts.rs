@@ -39,7 +39,7 @@ pub(super) static PARTS: &[Part] = &[
         &[LastRelease],
         with_last_release,
     ),
-    part("ansible", "the playbook", None, &[Ansible], on_nodes),
+    part("ansible", "the playbook", None, &[Ansible, S3, Program("logrotate")], on_nodes),
     part(
         "ansible-upgrade",
         "the playbook, from the last release",

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 30] = [
+const PACKAGES: [(&str, &str); 31] = [
     ("age", "age"),
     ("ansible-lint", "ansible-lint"),
     ("ansible-playbook", "ansible-core"),
@@ -22,6 +22,7 @@ const PACKAGES: [(&str, &str); 30] = [
     ("ip", "iproute2"),
     ("iptables", "iptables"),
     ("jq", "jq"),
+    ("logrotate", "logrotate"),
     ("mkfs.ext4", "e2fsprogs"),
     ("mkfs.xfs", "xfsprogs"),
     ("nats-server", "nats-server"),
