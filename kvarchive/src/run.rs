@@ -77,6 +77,8 @@ struct State {
     /// Whether the archive is known to have a base from which the newest uploaded entries can be
     /// restored. A gap resets it.
     has_base: bool,
+    /// Whether the last listing has shown that there is no such base.
+    lacks_base: bool,
     /// The latest time that can be restored, as far as this archiver knows.
     restorable_ms: u64,
     /// The total size of the log objects that are not uploaded yet.

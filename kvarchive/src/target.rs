@@ -23,6 +23,7 @@ use itertools::Itertools as _;
 use listing::Budget;
 use object_store::local::LocalFileSystem;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload};
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use transport::ColdFiles;
 
@@ -43,6 +44,8 @@ pub(crate) struct Target {
     place: Place,
     cold_files: ColdFiles,
     budget: Budget,
+    /// The text that has last identified a directory, or nothing.
+    id_text: Mutex<Vec<u8>>,
     /// The name of the directory or bucket, as messages show it.
     pub(crate) shown: String,
     /// The Tokio runtime for the storage's I/O and the archiver's background tasks. It is leaked,
@@ -89,7 +92,8 @@ impl Target {
                 return Err(Exit::Target.with_message(message));
             }
         };
-        Ok(Target { store, place, cold_files, budget: Budget::of_process(), shown, runtime })
+        let budget = Budget::of_process();
+        Ok(Target { store, place, cold_files, budget, id_text: Mutex::default(), shown, runtime })
     }
 
     /// Opens a target like [`Target::open`], but creates a missing directory, for this user alone.

@@ -394,7 +394,8 @@ impl State {
                     at_index(outcome)
                 }
                 Op::Archive(op) => {
-                    self.archives.apply(*op, Moment { position: index, time_ms });
+                    let wall_ms = self.keyspace.history.now(index).wall_ms;
+                    self.archives.apply(*op, Moment { position: index, time_ms }, wall_ms);
                     at_index(WriteOutcome::Done)
                 }
                 _ => self.keyspace.execute(index, time_ms, op),

@@ -151,13 +151,17 @@ impl Node {
     /// Returns the archives that the cluster knows.
     pub(crate) fn archives(&self) -> Vec<ArchiveStatus> {
         let Node { state, replica, .. } = self;
-        Vec::from_iter(state.archives.iter().map(|archive| ArchiveStatus {
-            id: archive.id,
-            target: archive.target.clone(),
-            position: archive.position,
-            age_ms: replica.clock.now_ms().saturating_sub(archive.saved_ms),
-            is_restorable: archive.is_restorable,
-            retained_bytes: replica.store.retained_bytes_after(archive.position),
+        Vec::from_iter(state.archives.iter().map(|archive| {
+            ArchiveStatus {
+                id: archive.id,
+                target: archive.target.clone(),
+                position: archive.position,
+                // Cluster time stops in an outage, and the wall clock may be set back.
+                age_ms: (replica.clock.now_ms().saturating_sub(archive.saved_ms))
+                    .max(replica.wall_ms().saturating_sub(archive.saved_wall_ms)),
+                is_restorable: archive.is_restorable,
+                retained_bytes: replica.store.retained_bytes_after(archive.position),
+            }
         }))
     }
 }

@@ -162,6 +162,7 @@ impl<'a> Keeper<'a> {
             }
         }
         state.has_base = has_base && is_same_log;
+        state.lacks_base = !has_base;
         state.update_restorable();
     }
 

@@ -63,6 +63,7 @@ impl<'a> Reporter<'a> {
             position: state.needed_position,
             age_ms: is_restorable(state)
                 .then(|| time::now_ms().saturating_sub(state.restorable_ms)),
+            lacks_base: state.lacks_base,
             target: label.as_bytes(),
         };
         let was_level_low = std::mem::take(&mut self.is_level_low);
@@ -88,6 +89,7 @@ impl<'a> Reporter<'a> {
 /// files only for log that is reported, so much progress does not wait until `is_time`.
 fn has_news(state: &State, reported: &State, is_time: bool) -> bool {
     is_restorable(state) && !is_restorable(reported)
+        || state.lacks_base && !reported.lacks_base
         || is_time
             && (state.needed_position, state.uploaded_ms)
                 != (reported.needed_position, reported.uploaded_ms)

@@ -29,7 +29,7 @@ impl Target {
             }
             Place::Directory(directory) => {
                 let path = directory.join(ID_FILE);
-                read_or_create(&path).map_err(|error| {
+                read_or_create(&path, &mut self.id_text.lock()).map_err(|error| {
                     Exit::Target.with_message(format!("cannot use {}: {error}", path.display()))
                 })?
             }
@@ -51,13 +51,18 @@ impl Target {
     }
 }
 
-fn read_or_create(path: &Path) -> io::Result<Vec<u8>> {
-    let random = getrandom::u64().map_err(io::Error::other)?;
-    match NewFile::write_if_missing(path, format!("{random:016x}\n").as_bytes()) {
+/// Returns the text in the file at `path`. If that is missing, it writes the `last` text again, so
+/// that a directory which is emptied under a running archiver stays the same archive.
+fn read_or_create(path: &Path, last: &mut Vec<u8>) -> io::Result<Vec<u8>> {
+    if last.is_empty() {
+        *last = format!("{:016x}\n", getrandom::u64().map_err(io::Error::other)?).into_bytes();
+    }
+    match NewFile::write_if_missing(path, last) {
         // Another user may run the next archiver.
         Ok(()) => _ = std::fs::set_permissions(path, Permissions::from_mode(0o644)),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) => return Err(error),
     }
-    std::fs::read(path)
+    *last = std::fs::read(path)?;
+    Ok(last.clone())
 }

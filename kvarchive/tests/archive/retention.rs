@@ -5,6 +5,7 @@ use tests::wait::WAIT_MAX;
 use tests::{Cluster, wait_for, wait_until};
 
 use crate::archive::Archive;
+use crate::mock_bucket::{Fault, Kind, MockBucket};
 use crate::writer::Writer;
 
 /// Returns the output of `kvcli cluster archive`.
@@ -131,4 +132,37 @@ fn an_archiver_waits_for_a_node_that_is_down_before_it_accepts_a_gap() {
     assert!(!archiver.log().contains("have dropped"));
     cluster.start_node(2);
     archiver.wait_for_line("have dropped");
+}
+
+#[test]
+fn doctor_reports_an_archive_that_has_lost_its_base_until_there_is_another() {
+    let cluster = Cluster::start(1);
+    let bucket = MockBucket::start();
+    let _archiver = bucket.archive().start(&cluster, "");
+    wait_for_archive(&cluster, "it reports a base", |it| it["restorable"] == true);
+    bucket.fail(|request| {
+        (request.kind == Kind::Put && request.key.contains("/base/"))
+            .then_some(Fault::Error(403, "AccessDenied"))
+    });
+    bucket.content().objects.retain(|key, _| !key.contains("/base/"));
+    wait_for_archive(&cluster, "it reports the loss", |it| it["restorable"] == false);
+    cluster.kvcli(["doctor"]).expect_stdout(&["has no base for its newest writes"]);
+    bucket.heal();
+    wait_for_archive(&cluster, "it reports a new base", |it| it["restorable"] == true);
+}
+
+#[test]
+fn a_directory_that_is_emptied_under_its_archiver_stays_the_same_archive() {
+    let cluster = Cluster::start(1);
+    let archive = Archive::unencrypted();
+    let archiver = archive.start(&cluster, "");
+    let before = wait_for_archive(&cluster, "it reports a base", |it| it["restorable"] == true);
+    archiver.pause();
+    archive.shell("rm -r $target/*").expect_code(0);
+    let position = Writer::new(&cluster).write();
+    archiver.signal(nix::sys::signal::Signal::SIGCONT);
+    let after = wait_for_archive(&cluster, "it reports a new base", |it| {
+        it["restorable"] == true && Some(position) <= it["position"].as_u64()
+    });
+    assert_eq!(after["id"], before["id"]);
 }

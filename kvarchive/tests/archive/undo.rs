@@ -115,6 +115,20 @@ fn a_revert_from_the_archive_sees_what_was_written_after_a_gap_and_warns_of_the_
 }
 
 #[test]
+fn a_revert_until_now_also_undoes_what_the_archive_does_not_have_yet() {
+    let site = Site::start();
+    let start = site.write("put both 1, put early 1, put late 1, put same 1");
+    site.write("put both 2, put early 2, put same 2");
+    site.save();
+    site.write("put both 3, put late 3, put new 3, put same 2");
+    let args = format!("--all --to {start} --until now --yes");
+    site.revert(&args).expect_code(0);
+    assert_eq!(site.keys(), "both=1 early=1 late=1 same=1 ");
+    site.kvcli("compact now").expect_code(0);
+    site.revert(&args).expect_code(7).expect_output(&["the archive ends before the history"]);
+}
+
+#[test]
 fn a_revert_from_the_history_undoes_a_span_and_leaves_alone_what_was_written_since() {
     let site = Site::start();
     let span = site.make_mistake();
@@ -156,14 +170,10 @@ fn a_revert_from_the_archive_gives_a_deleted_key_its_time_left_and_leaves_out_an
 #[test]
 fn a_revert_refuses_a_span_that_the_archive_of_this_cluster_does_not_have() {
     let site = Site::start();
-    let saved = site.write("put b 1");
-    site.save();
     let start = site.write("put a 1");
     let end = site.write("put a 2");
     let span = format!("a --to {start} --until {end} --yes");
     site.revert(&span).expect_code(1).expect_output(&["the archive ends there"]);
-    let open_ended = site.revert(&format!("a --to {saved} --until now --dry-run")).expect_code(0);
-    open_ended.expect_output(&["later changes of these keys stay"]);
     site.save();
     site.revert(&format!("a --to {start} --yes")).expect_code(2).expect_output(&["--until"]);
     let backwards = site.revert(&format!("a --to {end} --until {start} --yes"));

@@ -52,7 +52,7 @@ fn known(overview: &Overview) -> Option<&[ArchiveStatus]> {
 }
 
 fn age(archive: &ArchiveStatus) -> String {
-    if archive.is_restorable { rough_time(archive.age_ms) } else { "no base yet".to_owned() }
+    if archive.is_restorable { rough_time(archive.age_ms) } else { "no base".to_owned() }
 }
 
 fn list(archives: &[ArchiveStatus], settings: &Settings) -> Result<(), Failure> {

@@ -20,16 +20,17 @@ pub(crate) struct Archives {
 }
 
 impl Archives {
-    /// Applies the operation of the entry at `now`. An archive never moves back, because one of its
-    /// archivers may be behind another.
-    pub(crate) fn apply(&mut self, op: ArchiveOp<'_>, now: Moment) {
+    /// Applies the operation of the entry at `now`, whose wall time is `wall_ms`. An archive never
+    /// moves back, because one of its archivers may be behind another.
+    pub(crate) fn apply(&mut self, op: ArchiveOp<'_>, now: Moment, wall_ms: u64) {
         match op {
-            ArchiveOp::Report { id, position, age_ms, target } => {
+            ArchiveOp::Report { id, position, age_ms, lacks_base, target } => {
                 let mut archive = SavedArchive {
                     id,
                     position: position.min(now.position),
                     saved_ms: now.time_ms.saturating_sub(age_ms.unwrap_or(0)),
-                    is_restorable: age_ms.is_some(),
+                    saved_wall_ms: wall_ms.saturating_sub(age_ms.unwrap_or(0)),
+                    is_restorable: age_ms.is_some() && !lacks_base,
                     target: String::from_utf8_lossy(target).into_owned(),
                 };
                 if let Some(known) = self.table.remove(&id) {
@@ -38,7 +39,8 @@ impl Archives {
                         || known.is_restorable && archive.saved_ms < known.saved_ms
                     {
                         archive.saved_ms = known.saved_ms;
-                        archive.is_restorable = known.is_restorable;
+                        archive.saved_wall_ms = known.saved_wall_ms;
+                        archive.is_restorable = known.is_restorable && !lacks_base;
                     }
                 } else if ARCHIVES_MAX <= self.table.len() {
                     let oldest = self.iter().min_by_key(|it| it.saved_ms).map(|it| it.id);
@@ -89,8 +91,14 @@ mod tests {
     /// Applies a report in the entry at index 100 and the time `time_ms`.
     fn report(archives: &mut Archives, id: u32, position: u64, age_ms: Option<u64>, time_ms: u64) {
         let position = Index(position);
-        let op = ArchiveOp::Report { id: ArchiveId(id), position, age_ms, target: b"" };
-        archives.apply(op, Moment { position: Index(100), time_ms });
+        let op = ArchiveOp::Report {
+            id: ArchiveId(id),
+            position,
+            age_ms,
+            lacks_base: false,
+            target: b"",
+        };
+        archives.apply(op, Moment { position: Index(100), time_ms }, time_ms);
     }
 
     #[test]

@@ -551,8 +551,13 @@ fn only_an_admin_may_import_a_lease_and_only_the_writers_of_its_keys_may_use_it(
 fn only_the_role_backup_and_admins_may_make_the_nodes_keep_their_log() {
     let mut world = World::of_two_users();
     let id = wire::ArchiveId(1);
-    let report =
-        wire::ArchiveOp::Report { id, position: raft::Index(1), age_ms: None, target: b"" };
+    let report = wire::ArchiveOp::Report {
+        id,
+        position: raft::Index(1),
+        age_ms: None,
+        lacks_base: true,
+        target: b"",
+    };
     let [report, forget] = [report, wire::ArchiveOp::Forget { id }].map(Op::Archive);
     let grant = |name, role, prefix| Op::User(UserOp::Grant { name, role, prefix });
     world.done(ADMIN, grant("other", Role::Write, b""));

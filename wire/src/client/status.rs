@@ -173,10 +173,10 @@ encoded! {
         pub target: String as Explanation,
         /// The log position after which the nodes keep the log for the archive.
         pub position: Index,
-        /// The milliseconds of cluster time since the last moment that can be restored, or else
-        /// since the first report.
+        /// The milliseconds since the last moment that could be restored, or else since the first
+        /// report.
         pub age_ms: u64,
-        /// Whether any report has had a moment that can be restored.
+        /// Whether that moment can be restored, by the last report that knew.
         pub is_restorable: bool,
         /// The disk space of the log that this node retains after `position`, in bytes.
         pub retained_bytes: u64,

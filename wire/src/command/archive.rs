@@ -28,9 +28,11 @@ encoded! {
             id: ArchiveId,
             /// The log position up to which the archive needs no more entries.
             position: Index,
-            /// How long ago the last moment is that can be restored, in milliseconds. `None`: there
-            /// is no such moment, or the newest entries cannot be restored.
+            /// How long ago the last moment is that can be restored, in milliseconds, if the
+            /// archiver knows that.
             age_ms: Option<u64>,
+            /// Whether the archiver has found no base from which the log leads to `position`.
+            lacks_base: bool,
             /// The archive's directory or bucket, as text for people.
             target: &'a [u8],
         } = 1,

@@ -16,7 +16,9 @@ encoded! {
         pub position: Index,
         /// The cluster time of the last moment that can be restored, or else of the first report.
         pub saved_ms: u64,
-        /// Whether any report has had a moment that can be restored.
+        /// The wall time of that moment, in milliseconds since 1970.
+        pub saved_wall_ms: u64,
+        /// Whether that moment can be restored, by the last report that knew.
         pub is_restorable: bool,
         /// The archive's directory or bucket, as the last report has named it.
         pub target: String as Explanation,

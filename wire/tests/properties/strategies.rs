@@ -759,7 +759,13 @@ fn op() -> impl Strategy<Value = Op<'static>> {
         |((id, age_ms), position, target)| {
             let id = wire::ArchiveId(id);
             select(vec![
-                wire::ArchiveOp::Report { id, position, age_ms, target },
+                wire::ArchiveOp::Report {
+                    id,
+                    position,
+                    age_ms,
+                    lacks_base: age_ms.is_none(),
+                    target,
+                },
                 wire::ArchiveOp::Forget { id },
             ])
         },

@@ -89,9 +89,13 @@ pub(crate) fn ask(world: &mut World, place: usize) {
         (_, 2) => read(Purpose::Probe, Query::Log { after: None }),
         (_, 3 | 4) => read(Purpose::Probe, Query::Log { after: Some(Index(rng.u64(..=last.0))) }),
         (_, 5) if rng.u32(..4) == 0 => write(ArchiveOp::Forget { id }),
-        (Some(log), 5..=7) => {
-            write(ArchiveOp::Report { id, position: log.last(), age_ms: Some(0), target: b"sim" })
-        }
+        (Some(log), 5..=7) => write(ArchiveOp::Report {
+            id,
+            position: log.last(),
+            age_ms: Some(0),
+            lacks_base: false,
+            target: b"sim",
+        }),
         (Some(log), _) => read(Purpose::Follow, Query::Log { after: Some(log.last()) }),
     };
     // A new clerk knows the present addresses. Some know only one node, which may be far behind.

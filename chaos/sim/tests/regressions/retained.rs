@@ -39,8 +39,13 @@ impl Outage {
         let mut outage = Outage::new(3);
         outage.come_back();
         let position = outage.last;
-        let report =
-            ArchiveOp::Report { id: ArchiveId(1), position, age_ms: Some(0), target: b"t" };
+        let report = ArchiveOp::Report {
+            id: ArchiveId(1),
+            position,
+            age_ms: Some(0),
+            lacks_base: false,
+            target: b"t",
+        };
         outage.cluster.write(outage.leader, &Op::Archive(report));
         outage
     }
@@ -163,4 +168,16 @@ fn the_leader_reports_an_archive_that_is_more_than_five_minutes_old() {
     let text = "archive 00000001 in t has ended 5 minutes ago; the nodes keep log for it, here \
                 0MiB so far";
     assert_eq!(findings_after(1), [text]);
+}
+
+#[test]
+fn an_archive_gets_older_while_all_nodes_are_down() {
+    let Outage { mut cluster, .. } = Outage::of_archiver();
+    cluster.run_for_ms(10_000);
+    (0..3).for_each(|node| cluster.crash(node));
+    cluster.run_for_ms(20_000);
+    (0..3).for_each(|node| cluster.start(node));
+    let leader = cluster.one_leader();
+    cluster.run_for_ms(500);
+    assert!(30_000 <= cluster.status(leader).setup.archives[0].age_ms);
 }

@@ -53,7 +53,7 @@ pub(crate) struct RevertArgs {
     #[arg(required_unless_present = "plan")]
     target: Option<At>,
     /// Undo only the changes up to this position, age or time, and leave alone the keys that were
-    /// written since. With --archive, `now` is the end of the archive.
+    /// written since.
     #[arg(long, value_name = "WHEN", value_parser = parse_at)]
     until: Option<At>,
     #[command(flatten)]

@@ -31,10 +31,6 @@ pub(super) struct ArchiveArgs {
 }
 
 impl ArchiveArgs {
-    pub(super) fn is_given(&self) -> bool {
-        self.archive.is_some()
-    }
-
     /// Returns these options as they are typed, each with a space before it.
     pub(super) fn words(&self) -> String {
         let archive = self.archive.iter().map(|target| ("archive", target.as_os_str()));

@@ -33,25 +33,17 @@ impl Undo {
         archive: &ArchiveArgs,
         settings: &Settings,
     ) -> Result<Undo, Failure> {
+        let ends_now = at.after == At::Now;
         let span = match archive.read(keys, at, settings)? {
+            Some(span) if ends_now => extend_to_present(span, keys, settings)?,
             Some(span) => span,
             None => from_history(keys, at, settings)?,
         };
         let mut present = Records::open(keys.clone(), settings)?;
-        let has_deletes = span.keys.iter().any(|key| key.end_version.is_none());
-        let is_open_ended = at.after == At::Now && archive.is_given();
-        let written = match has_deletes || is_open_ended {
+        let written = match !ends_now && span.keys.iter().any(|key| key.end_version.is_none()) {
             true => written_after(Index(span.followed_until), keys, settings)?,
             false => BTreeSet::new(),
         };
-        if is_open_ended && !written.is_empty() {
-            let warning = format!(
-                "the archive ends at position {}, so later changes of these keys stay. To undo \
-                 them too, wait for the next upload, or run `kvarchive save`",
-                span.end
-            );
-            output::warn(settings.mode, &warning);
-        }
         let mut undo = Undo {
             positions: Sides { before: present.position, after: Index(span.start) },
             end: Index(span.end),
@@ -66,14 +58,36 @@ impl Undo {
                 is_recreated || now.as_ref().map(|it| it.version) != changed.end_version;
             let key = changed.key.clone();
             let earlier = changed.into_earlier();
-            if !is_written {
-                undo.differences.push(Difference { before: now, after: earlier });
-            } else if !have_same_content(now.as_ref(), earlier.as_ref()) {
-                undo.left_alone.push(key);
+            let difference = Difference { before: now, after: earlier };
+            let values = difference.values();
+            if is_written && !ends_now {
+                undo.left_alone.extend((values.before != values.after).then_some(key));
+            } else if !have_same_content(difference.before.as_ref(), difference.after.as_ref()) {
+                undo.differences.push(difference);
             }
         }
         Ok(undo)
     }
+}
+
+/// Adds the changes that follow the end of an archive, from the key history.
+fn extend_to_present(span: Span, keys: &RangeRead, settings: &Settings) -> Result<Span, Failure> {
+    let rest = Sides { before: At::Position(span.end), after: At::Now };
+    let mut rest = from_history(keys, &rest, settings).map_err(|mut failure| {
+        if let Failure::Clerk { error: ClerkError::PositionGone { .. }, hint, .. } = &mut failure {
+            *hint = Some(format!(
+                "the archive ends before the history begins: run `kvarchive save`, or give \
+                 --until {}",
+                span.end
+            ));
+        }
+        failure
+    })?;
+    // Of two changes of a key, the first has its value at the start.
+    rest.keys.splice(..0, span.keys);
+    rest.keys.sort_by(|one, other| one.key.cmp(&other.key));
+    rest.keys.dedup_by(|later, first| later.key == first.key);
+    Ok(Span { start: span.start, ..rest })
 }
 
 fn from_history(keys: &RangeRead, at: &Sides<At>, settings: &Settings) -> Result<Span, Failure> {
