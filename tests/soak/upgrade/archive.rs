@@ -65,7 +65,8 @@ pub(super) fn save_old_cluster(cluster: &Cluster, old: &Version, new: &Version) 
 
 /// Runs the archiver of `old` while `raise_level` raises the cluster's level. That archiver goes
 /// on, because it need not understand the entries. Checks that `new` replays them on the base from
-/// before the rise, while `old` refuses them and still extracts the time before.
+/// before the rise and continues the archive, while `old` refuses them and still extracts the time
+/// before.
 pub(super) fn replay_across(
     cluster: &Cluster,
     old: &Version,
@@ -77,6 +78,9 @@ pub(super) fn replay_across(
     let before = old.write_and_extract("archive");
     raise_level();
     let after = new.write_and_extract("archive");
+    stop(archiver);
+    let archiver = new.start("archive");
+    new.write_and_extract("archive");
     stop(archiver);
     new.succeed("verify archive").expect_stdout(&["bases       1\n"]);
 
