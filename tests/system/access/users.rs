@@ -85,7 +85,7 @@ fn users_added_to_a_running_cluster_can_do_only_what_their_roles_allow() {
         (&["scan"], "app may not read all keys"),
         (&["watch", "--with-state"], "app may not read all keys"),
         (&["dump"], "app may not read all keys"),
-        (&["backup", &backup], "app may not administer all keys"),
+        (&["backup", &backup], "app may not back up all keys"),
         (&["put", "other", "1"], "app may not write other"),
         (&["delete", "--all"], "app may not write all keys"),
         (&["lock", "other", "--", "true"], "app may not write other"),
