@@ -61,8 +61,8 @@ struct Peer {
     /// The estimate from `round_trips`, as of the peer's last pong.
     round_trip: Estimate,
     timings: Timings,
-    /// The time of the peer's last pong.
-    ponged_us: u64,
+    /// When this node sent the ping that the peer's last pong answers.
+    pinged_us: u64,
     /// The ticks since the peer's last pong, not counting pauses of this node.
     silent_ticks: u32,
     /// Whether the peer's process has exited since its last pong.
@@ -142,7 +142,7 @@ impl Timing {
         peer.round_trips.add(took_us.saturating_sub(waited_us), now_us);
         peer.round_trip = peer.round_trips.estimate(now_us);
         peer.timings = timings;
-        peer.ponged_us = now_us;
+        peer.pinged_us = now_us.saturating_sub(took_us);
         peer.silent_ticks = 0;
         peer.has_ended = false;
     }
@@ -267,11 +267,11 @@ impl Replica {
     }
 
     /// Returns whether a running peer may be stopping and still have requests to answer. That is
-    /// assumed of one that has sent no pong after `since_us`.
+    /// assumed of one that has answered no ping from after `since_us`.
     pub(crate) fn may_peer_be_draining(&self, since_us: u64) -> bool {
         let mut running = self.timing.peers.values().filter(|peer| self.answers(peer));
         running
-            .any(|peer| peer.ponged_us <= since_us || peer.timings.stop == Some(StopReport::Busy))
+            .any(|peer| peer.pinged_us <= since_us || peer.timings.stop == Some(StopReport::Busy))
     }
 
     /// Whether a peer has sent a pong lately. It stops counting well before its timeout, so that

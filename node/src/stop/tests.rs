@@ -181,6 +181,18 @@ fn a_drained_node_stays_until_its_peers_have_said_that_they_are_not_draining() {
 }
 
 #[test]
+fn the_answer_to_a_ping_from_before_the_stop_does_not_show_that_a_peer_keeps_running() {
+    let mut follower = follower();
+    hear_stop(&mut follower, None);
+    assert_eq!(advance(&mut follower), StopStatus::AwaitingPeers);
+    pass(&mut follower, 1);
+    for peer in [PEER, NodeId(3)] {
+        follower.node.ponged(peer, Duration::from_micros(2), Timings::default(), follower.now_us);
+    }
+    assert_eq!(advance(&mut follower), StopStatus::AwaitingPeers);
+}
+
+#[test]
 fn a_stopping_leader_keeps_leading_and_serves_its_followers_if_they_all_stop_too() {
     let mut leader = leader();
     hear_stop(&mut leader, Some(StopReport::Busy));
