@@ -24,6 +24,7 @@ use wire::{At, LeaseId, NewLease};
 
 use crate::commands::backups::BackupArgs;
 use crate::commands::bench::BenchArgs;
+use crate::commands::dump::DumpArgs;
 use crate::commands::history::changes::HistoryArgs;
 use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
@@ -49,7 +50,7 @@ Data:
   scan [PREFIX]        print keys and values in order (also: ls)
   du [PREFIX]          show which keys take the most memory
   watch [PREFIX]       report changes as they happen, or keep files equal to keys
-  dump                 print everything, for load
+  dump [PREFIX]        print keys and values, for load
   load [FILE]          write many keys and values
   backup FILE          save everything in a file, for `kvnode restore`
 
@@ -327,31 +328,23 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  kvcli watch config/ -o json\n  kvcli watch config/ \
                             --into /etc/app --exec 'systemctl reload app'")]
     Watch(WatchArgs),
-    /// Print all keys and values in byte order, as they all were at one point in time, in lines
+    /// Print keys and values in byte order, as they all were at one point in time, in lines
     /// that `load` reads. Waits for a majority first.
     ///
     /// A line is the key, a tab, and the value; or a JSON document if the key has a lease, or that
     /// line could be misread. A dump that breaks off ends with a line that `load` refuses. On a
     /// terminal: as scan.
-    #[command(after_help = "Examples:\n  kvcli dump > all.tsv\n  kvcli dump -o jsonl | jq -r .key")]
-    Dump {
-        /// Read from any node without waiting for a majority. The data may be stale; its age is
-        /// printed on standard error.
-        #[arg(long)]
-        stale: bool,
-        /// Read the past: a position, an age such as 10m, or a time such as 14:30.
-        /// Exits 7 if it is no longer kept.
-        #[arg(long, value_name = "WHEN", value_parser = parse_at)]
-        at: Option<At>,
-    },
-    /// Write a key and its value for each line of FILE, up to 64 at a time, and wait until a
-    /// majority has them all on disk.
+    #[command(
+        after_help = "Examples:\n  kvcli dump > all.tsv\n  kvcli dump app/ -o jsonl | jq .key"
+    )]
+    Dump(DumpArgs),
+    /// Write the keys and values of FILE, and wait until a majority has them all on disk.
     ///
-    /// A line is the key, a tab, and the value up to the line feed: any bytes, no escapes. A line
-    /// that begins with `{` is JSON: key or key_b64, value or value_b64. Lines with the same key
-    /// keep their order. If it ends early, it prints the line to continue with. A backup and the
-    /// exports of etcd and Consul are recognised, and verified before the first write. In other
-    /// formats a line is a record.
+    /// FILE has lines with a key, a tab and a value, or JSON lines as in a dump. It may also be
+    /// CSV, a `.env` file, JSON, YAML, a backup, or an export of etcd, Consul or Redis. A regular
+    /// file is checked in full before the first write. Lines with the same key keep their order. If
+    /// the load ends early, it prints the line to continue with; in the other formats, each key
+    /// counts as a line.
     #[command(after_help = "Examples:\n  kvcli load monday.backup --prefix app/\n  kvcli \
                             --endpoints old dump | kvcli --endpoints new load")]
     Load(LoadArgs),

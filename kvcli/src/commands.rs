@@ -76,7 +76,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Scan(args) => scans::scan(args, settings),
         Command::Du(args) => usage::run(&args, settings),
         Command::Watch(args) => watch::run(args, settings),
-        Command::Dump { stale, at } => dump::dump(stale, at, settings),
+        Command::Dump(args) => dump::dump(args, settings),
         Command::History(args) => history::changes::run(&args, settings),
         Command::Diff(args) => history::diff::run(args, settings),
         Command::Revert(args) => history::revert::run(&args, settings),

@@ -1,23 +1,43 @@
-//! `dump`: prints all keys as lines that `load` reads. Only a complete dump is valid input.
+//! `dump`: prints keys as lines that `load` reads. Only a complete dump is valid input.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Seek as _, SeekFrom, Write};
 use std::os::fd::AsFd as _;
+use std::os::unix::ffi::OsStringExt as _;
 
+use clap::Args;
 use clerk::internal::requests;
 use clerk::{At, KeyRecord, RangeRead};
 use nix::libc::PIPE_BUF;
 
-use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
+use crate::command_line::{Mode, parse_at};
+use crate::commands::prefixes;
 use crate::commands::scans::{self, Streamed};
 use crate::failure::Failure;
 use crate::input::lines::{self, BROKEN_OFF, Expiry};
 use crate::output::{self, Items, document, json};
 
+#[derive(Args, Debug)]
+pub(crate) struct DumpArgs {
+    /// Only keys with this prefix. They are printed in full.
+    prefix: Option<OsString>,
+    /// Read from any node without waiting for a majority. The data may be stale; its age is printed
+    /// on standard error.
+    #[arg(long)]
+    stale: bool,
+    /// Read the past: a position, an age such as 10m, or a time such as 14:30.
+    /// Exits 7 if it is no longer kept.
+    #[arg(long, value_name = "WHEN", value_parser = parse_at)]
+    at: Option<At>,
+}
+
 /// Runs `kvcli dump`. A final line on standard error shows that the dump is complete.
-pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(), Failure> {
-    let read = RangeRead::prefix(settings.namespace.prefix()).at(at.unwrap_or_default());
+pub(crate) fn dump(args: DumpArgs, settings: &Settings) -> Result<(), Failure> {
+    let DumpArgs { prefix, stale, at } = args;
+    let prefix = prefix.unwrap_or_default().into_vec();
+    let read = RangeRead::prefix(settings.namespace.key(&prefix)).at(at.unwrap_or_default());
     let request =
         if at.is_none() { requests::scan(read, stale) } else { requests::range(read, stale) };
     let Streamed { position, count } = if settings.mode == Mode::Table {
@@ -39,6 +59,9 @@ pub(crate) fn dump(stale: bool, at: Option<At>, settings: &Settings) -> Result<(
         }
         dumped?
     };
+    if count == 0 {
+        prefixes::warn_of_wildcard(&prefix, settings);
+    }
     Ok(output::dumped(&mut io::stderr(), settings.mode, position, count)?)
 }
 

@@ -1,38 +1,49 @@
-//! `kvcli load`: makes many writes in one session, 64 at a time, and reports exactly which are
+//! `kvcli load`: writes many keys in one session, in batches, and reports exactly which lines are
 //! done.
 
 mod args; // its options
-mod converted; // other formats as lines
+mod backup_keys; // the keys of a backup
+mod batch; // the lines of one request
 mod dry_run; // `--dry-run`
+mod env; // `.env` files
 mod exports; // the JSON documents of etcd and Consul
 mod format; // recognises the format
+mod json; // a JSON document as a tree
+mod outcomes; // which lines are done
+mod reader; // the thread that reads the input
+mod record; // what every format is parsed into
 mod redis; // the strings that redis-cli prints
+mod source; // opens and checks the input
+mod tabbed; // lines with a key, a tab and a value
+mod table; // CSV
+mod tree; // the keys of a nested document
+mod yaml; // a YAML document as a tree
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 
 use anyhow::Context;
-use clerk::internal::{Answer, Driver, Request, RequestNumber};
+use clerk::internal::{Answer, Driver, RequestNumber};
 use clerk::{ClerkError, Index, ResumeToken};
 use cli::Progress;
 use cli::escape;
-use nix::sys::signal::Signal;
-use wire::Written;
 use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;
-use crate::client;
+use self::batch::Batch;
+use self::outcomes::{LineOutcomes, WrittenKeys};
+use self::reader::{Message, Reader};
+use self::record::Record;
+use self::source::Source;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk, command_line, resume_command};
 use crate::commands::{backups, history, prefixes};
 use crate::failure::{Failure, Unsettled, request_failure};
-use crate::input::byte_order_mark;
-use crate::input::line_reader::{Line, LineReader, ReaderMessage};
 use crate::input::lines::{Expiry, Pair};
 use crate::output::{self, say};
 
-/// The maximum number of lines in flight, which is as many writes as a session allows.
+/// The maximum number of batches in flight, which is as many writes as a session allows.
 const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;
 
 /// Runs `kvcli load`.
@@ -44,18 +55,17 @@ const IN_FLIGHT_MAX: u64 = SESSION_WINDOW;
 pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> {
     let mut progress = Progress::begin();
     let input = backups::open(args.path())?;
-    let options = args.clone();
+    let source = Source { args: args.clone(), namespace: settings.namespace.clone() };
     let interrupts = Interrupts::catch()?; // block the signals before starting another thread
-    let reader = LineReader::new(move || format::open(input, &options), args.from_line)
-        .context("cannot begin to read")
-        .map_err(Failure::Local)?;
+    let reader =
+        Reader::start(input, source).context("cannot begin to read").map_err(Failure::Local)?;
     if args.dry_run {
         drop(interrupts);
-        return dry_run::run(&reader, args, settings);
+        return dry_run::run(&reader, settings);
     }
     let mut clerk = clerk(settings)?;
     clerk.watch_descriptor(&interrupts).map_err(request_failure)?;
-    clerk.watch_descriptor(&*reader.lines_ready).map_err(request_failure)?;
+    clerk.watch_descriptor(&*reader.ready).map_err(request_failure)?;
     clerk.hold_session();
     let fence = settings.resume.map(|token| Fence { token, first: None });
     let outcomes = LineOutcomes::new(args.from_line);
@@ -63,7 +73,6 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         clerk: &mut clerk,
         reader,
         settings,
-        args,
         expiring: 0,
         queue: VecDeque::new(),
         outcomes,
@@ -77,9 +86,10 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
         let keys = output::key_count(load.expiring);
         output::warn(settings.mode, &format!("{keys} had a lease: {warning}"));
     }
-    load.clerk.unwatch_descriptor(&*load.reader.lines_ready).map_err(request_failure)?;
+    load.clerk.unwatch_descriptor(&*load.reader.ready).map_err(request_failure)?;
     load.clerk.unwatch_descriptor(&interrupts).map_err(request_failure)?;
-    let left = load.clerk.leave_session(load.outcomes.next_digest());
+    let digest = load.outcomes.next().map_or(0, |batch| batch.digest(&settings.namespace));
+    let left = load.clerk.leave_session(digest);
     let unsettled = load.fence.map(|fence| fence.token).or(left);
     let mut outcomes = load.outcomes;
     let written = outcomes.written.take();
@@ -161,13 +171,12 @@ fn unreadable(error: io::Error) -> Failure {
 
 struct Load<'a> {
     clerk: &'a mut Driver,
-    reader: LineReader,
+    reader: Reader,
     settings: &'a Settings,
-    args: &'a LoadArgs,
     /// The number of keys that were sent with a lease.
     expiring: u64,
     /// The lines that were read but not sent yet.
-    queue: VecDeque<Line>,
+    queue: VecDeque<Record>,
     outcomes: LineOutcomes,
     /// The first write of a resumed load, which makes the cluster refuse delayed writes of the
     /// interrupted one. `None` once it is acknowledged, or if the load is not resumed.
@@ -220,56 +229,61 @@ impl Load<'_> {
         }
     }
 
-    /// Sends input lines as writes until `IN_FLIGHT_MAX` are in flight. A line waits while one with
-    /// the same key is in flight, and so do all lines after it.
+    /// Sends batches until `IN_FLIGHT_MAX` are in flight, or no line can be sent.
     fn send(&mut self) {
         while (self.outcomes.in_flight.len() as u64) < IN_FLIGHT_MAX
             && self.fence.as_ref().is_none_or(|fence| fence.first.is_none())
+            && let Some((number, pair)) = self.take_line(|_| true)
         {
-            let Some(line) = self.queue.pop_front() else {
+            let namespace = &self.settings.namespace;
+            let mut batch = Batch::new(number, pair, namespace);
+            while self.fence.is_none()
+                && let Some((number, pair)) = self.take_line(|p| batch.has_room_for(p, namespace))
+            {
+                batch.push(number, pair, namespace);
+            }
+            self.begin(batch);
+        }
+    }
+
+    /// Takes the next line with a pair, if it has been read and `is_wanted`. A line waits while one
+    /// with the same key is in flight, and so do all lines after it.
+    fn take_line(&mut self, is_wanted: impl Fn(&Pair) -> bool) -> Option<(u64, Pair)> {
+        loop {
+            while self.queue.is_empty() {
                 if self.end.is_some() || !self.fetch() {
-                    return;
+                    return None;
                 }
-                continue;
-            };
-            match self.args.select(line.pair) {
-                Err(why) => {
-                    self.queue.clear();
-                    self.end = Some(Err(Failure::Usage(format!("line {}: {why}", line.number))));
-                }
-                Ok(None) => self.outcomes.last = line.number,
-                Ok(Some(pair)) if self.outcomes.keys_in_flight.contains(&pair.key) => {
-                    self.queue.push_front(Line { number: line.number, pair: Ok(pair) });
-                    return;
-                }
-                Ok(Some(pair)) => self.begin(line.number, pair),
+            }
+            let keys = &mut self.outcomes.keys_in_flight;
+            let Record { number, pair } = self.queue.pop_front_if(|record| {
+                record.pair.as_ref().is_none_or(|p| is_wanted(p) && keys.insert(p.key.clone()))
+            })?;
+            self.outcomes.last = number;
+            if let Some(pair) = pair {
+                return Some((number, pair));
             }
         }
     }
 
-    fn begin(&mut self, number: u64, pair: Pair) {
-        let first = self.fence.is_some().then(|| pair.clone());
-        let request = Request::from(pair.put(&self.settings.namespace.key(&pair.key)));
-        let digest = ResumeToken::digest_of(&request).unwrap_or_default();
+    fn begin(&mut self, batch: Batch) {
+        let request = batch.request(&self.settings.namespace);
+        let timeout = self.settings.request_timeout();
         let request_number = match &mut self.fence {
-            None => self.clerk.submit(request, self.settings.request_timeout()),
+            None => self.clerk.submit(request, timeout),
             Some(fence) if fence.token.is_of(&request) => {
-                let request_number = self.clerk.submit_resumed(
-                    fence.token,
-                    request,
-                    self.settings.request_timeout(),
-                );
-                fence.first = first.map(|pair| (request_number, pair));
+                let request_number = self.clerk.submit_resumed(fence.token, request, timeout);
+                fence.first = Some((request_number, batch.pairs[0].clone()));
                 request_number
             }
             Some(_) => {
                 self.queue.clear();
-                self.end = Some(Err(Failure::OtherInput(number)));
+                self.end = Some(Err(Failure::OtherInput(batch.number)));
                 return;
             }
         };
-        self.expiring += u64::from(pair.expiry != Expiry::Never);
-        self.outcomes.begin(request_number, Sent { number, key: pair.key, digest });
+        self.expiring += u64::from(batch.pairs[0].expiry != Expiry::Never);
+        self.outcomes.in_flight.insert(request_number, batch);
     }
 
     fn settle(&mut self, request_number: RequestNumber, outcome: Result<Answer, ClerkError>) {
@@ -286,7 +300,7 @@ impl Load<'_> {
             (Err(ClerkError::Unknown { resume: None, .. }), Some((_, pair))) => {
                 let number = self.outcomes.first;
                 self.outcomes = LineOutcomes::new(number);
-                self.queue.push_front(Line { number, pair: Ok(pair) });
+                self.queue.push_front(Record { number, pair: Some(pair) });
             }
             (Err(_), _) => {
                 self.outcomes.settle(request_number, outcome);
@@ -299,145 +313,10 @@ impl Load<'_> {
     fn fetch(&mut self) -> bool {
         match self.reader.next() {
             None => return false,
-            Some(ReaderMessage::Lines(lines)) => self.queue.extend(lines),
-            Some(ReaderMessage::Warning(warning)) => output::warn(self.settings.mode, &warning),
-            Some(ReaderMessage::SkippedMark) => {
-                // ignore errors of stderr
-                let _ = output::summary(
-                    &mut io::stderr(),
-                    self.settings.mode,
-                    byte_order_mark::SKIPPED,
-                );
-            }
-            Some(ReaderMessage::Failed(error)) => self.end = Some(Err(unreadable(error))),
-            Some(ReaderMessage::End(lines)) => {
-                let first = self.outcomes.first;
-                self.end = Some(match lines + 1 < first {
-                    true => Err(Failure::Usage(format!(
-                        "--from-line {first}: there are only {lines} lines"
-                    ))),
-                    false => Ok(()),
-                });
-            }
+            Some(Message::Records(records)) => self.queue.extend(records),
+            Some(Message::Warning(warning)) => output::warn(self.settings.mode, &warning),
+            Some(Message::End(end)) => self.end = Some(end.map_err(unreadable)),
         }
         true
-    }
-}
-
-#[derive(Debug)]
-struct Sent {
-    number: u64,
-    key: Vec<u8>,
-    /// The digest by which a resume token identifies this write.
-    digest: u32,
-}
-
-/// Tracks which lines of a load are in flight, acknowledged or failed.
-#[derive(Debug)]
-struct LineOutcomes {
-    first: u64,
-    /// The number of the last line that was sent or skipped.
-    last: u64,
-    in_flight: BTreeMap<RequestNumber, Sent>,
-    /// The keys of lines in flight.
-    keys_in_flight: BTreeSet<Vec<u8>>,
-    acknowledged: u64,
-    position: Option<u64>,
-    /// The log position of the first write and the common prefix of all written keys, which an undo
-    /// needs.
-    written: Option<WrittenKeys>,
-    failed: BTreeMap<u64, (Sent, ClerkError)>,
-}
-
-/// The first log position and the common key prefix of a load's acknowledged writes, for the
-/// command that undoes it.
-#[derive(Debug)]
-struct WrittenKeys {
-    /// The log position of the earliest write.
-    first: Index,
-    /// The longest common prefix of the written keys.
-    prefix: Vec<u8>,
-}
-
-impl LineOutcomes {
-    fn new(first: u64) -> LineOutcomes {
-        let in_flight = BTreeMap::new();
-        let keys_in_flight = BTreeSet::new();
-        let failed = BTreeMap::new();
-        LineOutcomes {
-            first,
-            last: first - 1,
-            in_flight,
-            keys_in_flight,
-            acknowledged: 0,
-            position: None,
-            written: None,
-            failed,
-        }
-    }
-
-    fn begin(&mut self, request_number: RequestNumber, sent: Sent) {
-        self.last = sent.number;
-        self.keys_in_flight.insert(sent.key.clone());
-        self.in_flight.insert(request_number, sent);
-    }
-
-    fn settle(&mut self, request_number: RequestNumber, outcome: Result<Answer, ClerkError>) {
-        let Some(sent) = self.in_flight.remove(&request_number) else { return };
-        self.keys_in_flight.remove(&sent.key);
-        match outcome.and_then(Answer::decode::<Written>) {
-            Ok(written) => {
-                self.acknowledged += 1;
-                self.position = self.position.max(Some(written.position.0));
-                let WrittenKeys { first, prefix } = self.written.get_or_insert_with(|| {
-                    WrittenKeys { first: written.position, prefix: sent.key.clone() }
-                });
-                *first = written.position.min(*first);
-                prefix.truncate(prefix.iter().zip(&sent.key).take_while(|(a, b)| a == b).count());
-            }
-            Err(error) => drop(self.failed.insert(sent.number, (sent, error))),
-        }
-    }
-
-    /// Returns the line number up to which all lines are acknowledged or were skipped.
-    fn done(&self) -> u64 {
-        self.next().map_or(self.last, |sent| sent.number - 1)
-    }
-
-    /// Returns the first line that was sent and is not acknowledged.
-    fn next(&self) -> Option<&Sent> {
-        self.in_flight
-            .values()
-            .chain(self.failed.values().map(|(sent, _)| sent))
-            .min_by_key(|sent| sent.number)
-    }
-
-    fn next_digest(&self) -> u32 {
-        self.next().map_or(0, |sent| sent.digest)
-    }
-
-    /// Returns the error to report for the load: that of the first line with an unknown outcome, or
-    /// else that of the first failed line.
-    fn failure(self, settings: &Settings, interrupted: Option<Signal>) -> Option<Failure> {
-        let unknown = |error: &ClerkError| matches!(error, ClerkError::Unknown { .. });
-        let count = self.failed.values().filter(|(_, error)| unknown(error)).count();
-        let (number, (Sent { key, .. }, error)) = self
-            .failed
-            .into_iter()
-            .min_by_key(|(number, (_, error))| (!unknown(error), *number))?;
-        if let Some(signal) = interrupted {
-            return Some(Failure::Interrupted { signal, error, finish: None });
-        }
-        let line = match count {
-            0 | 1 => format!("line {number}, key {}", escape(&key)),
-            _ => format!(
-                "line {number}, key {}, and {} more of unknown outcome",
-                escape(&key),
-                count - 1
-            ),
-        };
-        let hint =
-            client::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
-        Some(Failure::Clerk { error, finish: None, hint: Some(hint) })
     }
 }

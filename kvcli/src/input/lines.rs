@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use wire::limits::{KEY_LEN_MAX, TTL_MS_MAX, TTL_MS_MIN, VALUE_LEN_MAX};
 use wire::{KeyRecord, NewLease, Op};
 
-use crate::input::byte_order_mark;
 use crate::output::json;
 
 /// The maximum length of a line, in bytes. JSON may write each byte of the key and value as
@@ -117,7 +116,8 @@ pub(crate) fn write(out: &mut Vec<u8>, key: &[u8], value: &[u8], expiry: Expiry)
 
 /// Returns whether a plain line with this pair has only one reading. A control character could be
 /// taken for a separator or a part of the line end, a backslash for an escape of `scan`, invalid
-/// UTF-8 for another encoding, and the start of the key for that of another format.
+/// UTF-8 for another encoding, quotes or a header for those of a spreadsheet, and the start of the
+/// key for that of another format.
 fn is_unambiguous(key: &[u8], value: &[u8]) -> bool {
     let is_plain_text = |bytes: &[u8]| {
         str::from_utf8(bytes).is_ok()
@@ -127,7 +127,29 @@ fn is_unambiguous(key: &[u8], value: &[u8]) -> bool {
         && is_plain_text(value)
         && !matches!(key.first(), Some(b'{' | b'[' | b'<' | b'"'))
         && !backup::is_backup(key)
-        && !byte_order_mark::is_at_beginning(key)
+        && !key.starts_with("\u{feff}".as_bytes())
+        && !is_quoted_cell(value)
+        && !is_header(key, value)
+}
+
+/// Returns whether a spreadsheet may have put the quotes around `field`. It does so for a cell with
+/// a separator or a quote, which it doubles.
+pub(crate) fn is_quoted_cell(field: &[u8]) -> bool {
+    let [b'"', cell @ .., b'"'] = field else { return false };
+    let mut quotes = cell.chunk_by(PartialEq::eq).filter(|run| run[0] == b'"');
+    cell.iter().any(|byte| b"\",;\t".contains(byte)) && quotes.all(|run| run.len() % 2 == 0)
+}
+
+/// Returns whether the pair looks like the names of two columns.
+pub(crate) fn is_header(key: &[u8], value: &[u8]) -> bool {
+    key.trim_ascii().eq_ignore_ascii_case(b"key")
+        && value.trim_ascii().eq_ignore_ascii_case(b"value")
+}
+
+/// Splits a plain line at its first tab into the key and the value.
+pub(crate) fn split(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    let tab = line.iter().position(|byte| *byte == b'\t')?;
+    Some((&line[..tab], &line[tab + 1..]))
 }
 
 /// Parses a line, without its line feed, into a key/value pair. Fails with a message if it is
@@ -137,10 +159,8 @@ pub(crate) fn parse(line: &[u8]) -> Result<Pair, String> {
 }
 
 fn parse_tabbed(line: &[u8]) -> Result<Pair, String> {
-    let Some(tab) = line.iter().position(|byte| *byte == b'\t') else {
-        return Err("no tab between key and value".into());
-    };
-    Pair::new(line[..tab].to_vec(), line[tab + 1..].to_vec())
+    let (key, value) = split(line).ok_or("no tab between key and value")?;
+    Pair::new(key.to_vec(), value.to_vec())
 }
 
 #[derive(Deserialize)]

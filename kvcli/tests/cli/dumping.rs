@@ -45,6 +45,14 @@ fn a_json_dump_has_one_document_per_pair_and_a_summary() {
 }
 
 #[test]
+fn a_dump_of_a_prefix_has_only_its_keys_and_has_them_in_full() {
+    let node = Fake::new(Behaviour::Serves);
+    node.store(["a", "n/a", "n/app/x", "n/b"].map(|key| (key.into(), b"1".to_vec())));
+    assert_eq!(run_at(&[&node], ["dump", "n/a"]).expect(0).text(), "n/a\t1\nn/app/x\t1\n");
+    assert_eq!(run_at(&[&node], ["--namespace=n", "dump", "app/"]).expect(0).text(), "app/x\t1\n");
+}
+
+#[test]
 fn a_dump_of_an_empty_range_is_empty_and_complete() {
     let ran = run_at(&[&Fake::new(Behaviour::Serves)], ["dump"]).expect(0);
     assert_eq!((ran.stdout.len(), ran.stderr.as_str()), (0, "0 keys as of position 5\n"));

@@ -51,7 +51,7 @@ fn load_reads_a_named_file_and_exits_74_if_it_is_unreadable() {
     let document: serde_json::Value = serde_json::from_slice(&ran.stdout).unwrap();
     assert_eq!(
         (document, ran.stderr.as_str()),
-        (serde_json::json!({"lines": 3, "position": 8}), "")
+        (serde_json::json!({"lines": 3, "position": 6}), "")
     );
     assert!(
         run_at(&[&node], ["load", "/nowhere/at all"]).expect(74).stderr.contains("/nowhere/at all")
@@ -87,34 +87,64 @@ fn csv_and_the_output_of_etcdctl_and_redis_cli_are_loaded_and_resumed_like_lines
     run_reading(&[&node], b"\"b\",\"\\xff\",-1\n", ["load", "--redis"]).expect(0);
     assert_eq!(node.value(b"b"), Some(vec![255]));
     let ran = run_reading(&[&node], b"id,mail\n7,z\n8\n", ["load", "--csv", "id,mail"]).expect(2);
-    assert!(ran.stderr.contains("line: 3") && ran.stderr.contains("1 lines done"), "{ran:?}");
+    assert!(ran.stderr.contains("line 3: ") && ran.stderr.contains("1 lines done"), "{ran:?}");
 }
 
 #[test]
-fn a_byte_order_mark_is_skipped_and_utf_16_is_refused() {
+fn a_file_from_windows_loads_and_names_the_option_for_an_old_dump() {
     let node = Fake::new(Behaviour::Serves);
-    let ran = run_reading(&[&node], b"\xef\xbb\xbfalpha\t1\n", ["load"]).expect(0);
-    assert!(
-        ran.stderr.starts_with("skipped a byte order mark")
-            && node.value(b"alpha") == Some(b"1".to_vec()),
-        "{ran:?}"
-    );
-    let ran = run_reading(&[&node], b"\xff\xfea\0\t\x001\0\n\0", ["load"]).expect(2);
-    assert!(ran.stderr.starts_with("kvcli: line 1: this text is UTF-16"), "{ran:?}");
-    assert_eq!(writes(&node), 1);
+    let ran = run_reading(&[&node], b"\xff\xfea\0\t\x001\0\r\0\n\0", ["load"]).expect(0);
+    assert!(ran.stderr.contains("--lines raw"), "{ran:?}");
+    assert_eq!(node.value(b"a"), Some(b"1".to_vec()));
 }
 
 #[test]
-fn a_load_has_at_most_64_writes_in_flight_and_at_most_one_per_key() {
+fn a_regular_file_is_checked_in_full_before_the_first_write() {
+    let node = Fake::new(Behaviour::Serves);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let long_key = [&[b'k'; wire::limits::KEY_LEN_MAX][..], b"\tv\n"].concat();
+    for (last, why) in [
+        (&b"no pair\n"[..], "line 5001: no tab"),
+        (b"{\"key\":\"k\",\"value\":\"\",\"lease\":7}\n", "--lease-ttl"),
+        (&long_key, "with its namespace"),
+    ] {
+        std::fs::write(&file, [&lines(5000), last].concat()).unwrap();
+        let mut redirected = command_at(&[&node]);
+        redirected.args(["--namespace", "n", "load"]).stdin(file.reopen().unwrap());
+        for ran in [
+            run_at(&[&node], ["--namespace", "n", "load", file.path().to_str().unwrap()]),
+            redirected.output().unwrap().into(),
+        ] {
+            let ran = ran.expect(2);
+            assert!(ran.stderr.contains(why) && writes(&node) == 0, "{why}: {ran:?}");
+        }
+    }
+}
+
+#[test]
+fn a_document_is_resumed_with_the_options_that_name_its_format() {
+    let node = Fake::new(Behaviour::HoldsBack);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, b"db:\n  city: M\xfcnchen\n  port: 1\n").unwrap();
+    let path = file.path().to_str().unwrap();
+    let args = ["--timeout", "300ms", "load", "--yaml", "--encoding", "latin1", path];
+    let ran = run_at(&[&node], args).expect(4);
+    node.set_behaviour(Behaviour::Serves);
+    run_resume(&node, &ran.finish()).expect(0);
+    assert_eq!(run_at(&[&node], ["dump"]).expect(0).text(), "db/city\tMünchen\ndb/port\t1\n");
+}
+
+#[test]
+fn a_load_has_at_most_64_batches_in_flight_and_at_most_one_write_per_key() {
     let node = Fake::new(Behaviour::Mute);
-    run_reading(&[&node], &lines(200), ["--timeout", "400ms", "load"]).expect(4);
-    assert_eq!(node.asked().len(), 64);
+    let ran = run_reading(&[&node], &lines(10_000), ["--timeout", "2s", "load"]).expect(4);
+    assert_eq!(node.asked().len(), 64, "{ran:?}");
     let node = Fake::new(Behaviour::Mute);
-    run_reading(&[&node], b"a\t1\nb\t1\na\t2\nc\t1\n", ["--timeout", "400ms", "load"]).expect(4);
-    assert_eq!(
-        node.asked().len(),
-        2,
-        "the second line of a waits for the first, and what is behind it too"
+    let input = b"a\t1\nb\t1\na\t2\nc\t1\n";
+    let ran = run_reading(&[&node], input, ["--timeout", "400ms", "load"]).expect(4);
+    assert!(
+        node.asked().len() == 1 && ran.stderr.contains("and 1 more of unknown outcome"),
+        "the second line of a waits for the first, and what is behind it too: {ran:?}"
     );
 }
 
@@ -130,7 +160,7 @@ fn lines_with_the_same_key_keep_their_order() {
 }
 
 #[test]
-fn a_load_reports_an_invalid_line_after_writing_all_earlier_ones() {
+fn a_load_from_a_pipe_reports_an_invalid_line_after_writing_all_earlier_ones() {
     let node = Fake::new(Behaviour::Serves);
     let input = [&lines(99)[..], b"no pair at all\n", &lines(3)].concat();
     let ran = run_reading(&[&node], &input, ["load"]).expect(2);
@@ -139,7 +169,7 @@ fn a_load_reports_an_invalid_line_after_writing_all_earlier_ones() {
         "kvcli: line 100: no tab between key and value\n99 lines done, resume with --from-line \
          100\n"
     );
-    assert_eq!(writes(&node), 99);
+    assert_eq!((node.keys().len(), writes(&node)), (99, 1));
     let ran =
         run_reading(&[&node], b"{\"key\":\"k\",\"valu\":1}", ["load", "-o", "json"]).expect(2);
     let error = ran.error();
@@ -161,18 +191,17 @@ fn a_load_reports_an_invalid_line_after_writing_all_earlier_ones() {
 #[test]
 fn a_failed_load_is_resumed_where_it_ended() {
     let node = Fake::new(Behaviour::Serves);
-    node.become_full_after(70);
+    node.become_full_after(1);
     let ran = run_reading(&[&node], &lines(200), ["load"]).expect(3);
-    assert!(ran.stderr.ends_with("\n70 lines done, resume with --from-line 71\n"), "{ran:?}");
+    assert!(ran.stderr.ends_with("\n128 lines done, resume with --from-line 129\n"), "{ran:?}");
     assert!(
-        ran.stderr.contains("line 71, key key 0070") && ran.stderr.contains("--max-data-bytes"),
+        ran.stderr.contains("lines 129 to 200, from key key 0128 on")
+            && ran.stderr.contains("--max-data-bytes"),
         "{ran:?}"
     );
     node.become_full_after(usize::MAX);
-    let before = writes(&node);
-    let ran = run_reading(&[&node], &lines(200), ["load", "--from-line", "71"]).expect(0);
-    assert!(ran.stderr.starts_with("130 lines in "), "{ran:?}");
-    assert_eq!(writes(&node) - before, 130);
+    let ran = run_reading(&[&node], &lines(200), ["load", "--from-line", "129"]).expect(0);
+    assert!(ran.stderr.starts_with("72 lines in "), "{ran:?}");
     assert_eq!(run_at(&[&node], ["dump"]).expect(0).stdout, lines(200));
 }
 
@@ -241,7 +270,7 @@ fn a_wrong_partial_or_damaged_input_is_refused_before_the_first_write() {
         (br#"{"error":"permission denied","code":7}"#, "--etcd", "permission denied"),
         (b"{}", "--etcd", "no header"),
         (br#"{"header":{},"kvs":[{"key":"YQ=="}]}"#, "-", "--keys-only"),
-        (b"k,v\na,\"x\nb,\"y\"\nc,3\n", "--csv=k,v", "record 1: text follows a closing quote"),
+        (b"k,v\na,\"x\nb,\"y\"\nc,3\n", "--csv=k,v", "line 2: text follows a closing quote"),
         (b"", "--consul", "cut off"),
         (br#"{"header":{},"members":[]}"#, "--etcd", "unknown field `members`"),
         (br#"{"header":{},"kvs":[{"key":"YQ=="}],"more":true}"#, "--etcd", "partial"),
@@ -282,9 +311,10 @@ fn a_large_foreign_file_is_refused_even_if_its_start_passes_for_lines() {
 #[test]
 fn a_large_dump_is_loaded_although_its_first_key_resembles_a_signature() {
     let node = Fake::new(Behaviour::Serves);
-    for key in [&b"<\x01"[..], b"\x1f\x8b", b"REDIS0"] {
+    for (key, option) in [(&b"<\x01"[..], "-"), (b"REDIS0", "-"), (b"\x1f\x8b\x08", "--lines=raw")]
+    {
         let input = [key, b"\t", &[b'x'; 200_000], b"\n"].concat();
-        run_reading(&[&node], &input, ["load"]).expect(0);
+        run_reading(&[&node], &input, ["load", option]).expect(0);
         assert_eq!(node.value(key).map(|value| value.len()), Some(200_000));
     }
 }

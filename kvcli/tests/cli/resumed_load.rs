@@ -16,7 +16,7 @@ use crate::program::{
 };
 
 /// The input of the loads. Some keys occur twice, so that a delayed write could overwrite a later
-/// value.
+/// value. The first three lines make one batch, for which the others wait.
 const INPUT: &[u8] = b"a\t1\nb\t1\nc\t1\na\t2\nb\t2\nd\t1\n";
 const LOADED: &[u8] = b"a\t2\nb\t2\nc\t1\nd\t1\n";
 
@@ -28,12 +28,12 @@ fn loaded() -> String {
     String::from_utf8_lossy(LOADED).into_owned()
 }
 
-/// Runs a load that times out because the node holds back its first three writes. Returns the node,
+/// Runs a load that times out because the node holds back its first batch. Returns the node,
 /// which now serves, and the load's output.
 fn held_back() -> (Fake, CommandOutput) {
     let node = Fake::new(Behaviour::HoldsBack);
     let ran = run_reading(&[&node], INPUT, ["--timeout", "300ms", "load"]).expect(4);
-    assert_eq!(node.asked().iter().filter(|asked| *asked == "held").count(), 3);
+    assert_eq!(node.asked().iter().filter(|asked| *asked == "held").count(), 1);
     node.set_behaviour(Behaviour::Serves);
     (node, ran)
 }
@@ -47,14 +47,14 @@ fn rejected_delayed_writes(node: &Fake) -> usize {
 
 #[test]
 fn delayed_writes_never_take_effect_after_the_first_line_of_the_resumed_load() {
-    for writes in 0..=6 {
+    for writes in 0..=3 {
         let (node, ran) = held_back();
         node.let_through_after(writes);
         run_resume_reading(&node, &ran.finish(), INPUT).expect(0);
-        assert_eq!(node.delayed_replies().len(), 3, "it came through, or this test shows nothing");
+        assert_eq!(node.delayed_replies().len(), 1, "it came through, or this test shows nothing");
         assert_eq!(
             rejected_delayed_writes(&node),
-            if writes == 0 { 0 } else { 3 },
+            if writes == 0 { 0 } else { 1 },
             "behind {writes} writes: {:?}",
             node.delayed_replies()
         );
@@ -92,7 +92,7 @@ fn the_resume_command_names_the_file_and_the_endpoints_and_can_be_repeated() {
         assert_eq!(dump(&node), loaded());
     }
     node.let_through_after(0);
-    assert_eq!((dump(&node), rejected_delayed_writes(&node)), (loaded(), 3));
+    assert_eq!((dump(&node), rejected_delayed_writes(&node)), (loaded(), 1));
 }
 
 #[test]
@@ -123,11 +123,11 @@ fn a_resumed_load_waits_for_the_reply_to_its_first_line() {
     node.set_behaviour(Behaviour::Serves);
     node.let_through_after(1);
     run_resume_reading(&node, &again.finish(), INPUT).expect(0);
-    // The three held writes of the first load have no effect: the first one is the same write as
-    // the resumed line, and gets the same reply.
+    // The held batch of the first load has no effect. The held line of the second is the same write
+    // as the resumed line, and gets the same reply.
     assert_eq!(
         (dump(&node), rejected_delayed_writes(&node), node.delayed_replies().len()),
-        (loaded(), 3, 4)
+        (loaded(), 1, 2)
     );
 }
 
@@ -151,29 +151,29 @@ fn an_interrupt_before_the_first_reply_prints_the_same_resume_command() {
     node.set_behaviour(Behaviour::Serves);
     run_resume_reading(&node, &finish, INPUT).expect(0);
     node.let_through_after(0);
-    assert_eq!((dump(&node), rejected_delayed_writes(&node)), (loaded(), 3));
+    assert_eq!((dump(&node), rejected_delayed_writes(&node)), (loaded(), 1));
 }
 
 #[test]
 fn a_resumed_load_that_is_interrupted_prints_a_new_token() {
     let (node, ran) = held_back();
-    node.become_full_after(2);
+    node.become_full_after(1);
     let again = run_resume_reading(&node, &ran.finish(), INPUT).expect(3);
     assert!(
-        again.stderr.ends_with("\n2 lines done, resume with --from-line 3\n"),
+        again.stderr.ends_with("\n1 lines done, resume with --from-line 2\n"),
         "nothing is on its way: {again:?}"
     );
     node.become_full_after(usize::MAX);
 
     let (node, ran) = held_back();
-    node.hold_back_after(2);
+    node.hold_back_after(1);
     let again =
         run_resume_reading(&node, &format!("--timeout 300ms {}", ran.finish()), INPUT).expect(4);
     let first = ran.finish();
     let second = again.finish();
     assert!(
         first.split(' ').nth(1) != second.split(' ').nth(1)
-            && second.ends_with(" load --from-line 3"),
+            && second.ends_with(" load --from-line 2"),
         "{second}"
     );
     node.set_behaviour(Behaviour::Serves);
@@ -195,10 +195,7 @@ fn a_load_can_be_resumed_after_its_session_was_evicted() {
     let done = run_resume_reading(&node, &ran.finish(), INPUT).expect(0);
     assert!(done.stderr.starts_with("6 lines in "), "{done:?}");
     node.let_through_after(0);
-    assert_eq!(
-        node.delayed_replies(),
-        [Reply::SessionExpired, Reply::SessionExpired, Reply::SessionExpired]
-    );
+    assert_eq!(node.delayed_replies(), [Reply::SessionExpired]);
     assert_eq!(dump(&node), loaded());
 }
 

@@ -12,6 +12,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+pub use encoding_rs::Encoding;
+
 /// The maximum size of a file of settings, tokens, keys or certificates, in bytes.
 pub const FILE_LEN_MAX: usize = 16 << 20;
 
@@ -65,7 +67,17 @@ pub fn read(input: impl Read, len_max: usize) -> io::Result<String> {
 /// Returns a reader of `input` as UTF-8, for input that may not fit in memory. Bytes that are not
 /// UTF-8 pass unchanged, so that the caller can say which record has them.
 pub fn stream(input: impl Read) -> impl Read {
-    encoding_rs_io::DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
+    stream_as(input, None)
+}
+
+/// Returns a reader like that of `stream`, for input whose `encoding` the user may have named.
+pub fn stream_as(input: impl Read, encoding: Option<&'static Encoding>) -> impl Read {
+    encoding_rs_io::DecodeReaderBytesBuilder::new()
+        .encoding(encoding.filter(|named| *named != encoding_rs::UTF_8))
+        .bom_override(true)
+        .utf8_passthru(true)
+        .strip_bom(true)
+        .build(input)
 }
 
 #[cfg(test)]

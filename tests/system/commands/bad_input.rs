@@ -17,12 +17,11 @@ fn dump(cluster: &Cluster) -> Vec<u8> {
 }
 
 #[test]
-fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
+fn a_file_with_an_invalid_line_writes_nothing_and_loads_after_a_correction() {
     let cluster = Cluster::start(3);
     let long = [b"key\t".as_slice(), &vec![b'v'; wire::limits::VALUE_LEN_MAX + 1]].concat();
-    let bad: [(&[u8], &str); 8] = [
+    let bad: [(&[u8], &str); 7] = [
         (b"no pair at all", "no tab between key and value"),
-        (b"", "no tab between key and value"),
         (b"\tvalue", "the key is empty"),
         (&long, "the value is longer than 1572864 bytes"),
         (b"{\"key\":\"k\",\"value\":\"v\",\"ttl\":60}", "unknown field `ttl`"),
@@ -47,7 +46,7 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
         let ran = load(&[]).expect_code(2).expect_output(&[
             "line 101: ",
             why,
-            "\n100 lines done, resume with --from-line 101\n",
+            "\n0 lines done, resume with --from-line 1\n",
         ]);
         assert!(ran.stdout.is_empty() && ran.stderr.len() < 300, "{ran}");
         let ran = load(&["-o", "json"]).expect_code(2);
@@ -58,10 +57,10 @@ fn an_invalid_line_ends_a_load_that_can_be_resumed_after_a_correction() {
             (Some(2), Some("not_done")),
             "{ran}"
         );
-        assert_eq!(dump(&cluster), lines(0..behind), "all before it, and nothing else");
+        assert_eq!(dump(&cluster), lines(0..first), "nothing of this file");
         let mended = lines(behind..behind + 1); // the same as the next line
         std::fs::write(&path, input(mended.strip_suffix(b"\n").expect("a line"))).expect("a file");
-        load(&["--from-line", "101"]).expect_code(0).expect_output(&["101 lines"]);
+        load(&[]).expect_code(0).expect_output(&["201 lines"]);
         assert_eq!(dump(&cluster), lines(0..first + 200));
     }
 }

@@ -4,9 +4,12 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use clerk::Namespace;
 use cli::escape;
 use cli::words::quote;
+use text::Encoding;
+use wire::limits::KEY_LEN_MAX;
 
 use crate::input::lines::{Expiry, Pair};
 
@@ -23,6 +26,21 @@ pub(crate) struct LoadArgs {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     pub(crate) from_line: u64,
+    /// FILE has a key, a tab and a value on each line, in this form. You need this option only if a
+    /// line can be read in two ways.
+    #[arg(long, value_name = "FORM", group = "format")]
+    pub(crate) lines: Option<LineForm>,
+    /// FILE is a `.env` file. A name such as `.env` or `prod.env` says so, too.
+    #[arg(long, group = "format")]
+    pub(crate) env: bool,
+    /// FILE is one JSON object, whose nested fields become keys such as db/host. It is also
+    /// recognised without this option.
+    #[arg(long, group = "format")]
+    pub(crate) json: bool,
+    /// FILE is one YAML mapping, whose nested fields become keys such as db/host. A name that ends
+    /// with `.yaml` or `.yml` says so, too.
+    #[arg(long, group = "format")]
+    pub(crate) yaml: bool,
     /// FILE is CSV with a header. The columns of these names have the keys and the values.
     #[arg(long, value_name = "KEY,VALUE", value_parser = parse_columns, group = "format")]
     pub(crate) csv: Option<CsvColumns>,
@@ -37,6 +55,10 @@ pub(crate) struct LoadArgs {
     /// FILE is the output of `consul kv export`. It is also recognised without this option.
     #[arg(long, group = "format")]
     pub(crate) consul: bool,
+    /// The encoding of FILE, such as windows-1252. By default it is UTF-8, or UTF-16 with a byte
+    /// order mark.
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    pub(crate) encoding: Option<&'static Encoding>,
     /// Load only the keys that begin with P.
     #[arg(long, value_name = "P")]
     pub(crate) prefix: Option<OsString>,
@@ -47,6 +69,20 @@ pub(crate) struct LoadArgs {
     /// time such as 30s, or `never`. Without this option, such keys are refused.
     #[arg(long, value_name = "TIME", value_parser = parse_lease_ttl)]
     pub(crate) lease_ttl: Option<Expiry>,
+}
+
+/// The way in which a line with a tab spells its key and value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum LineForm {
+    /// As they are, but without a carriage return at the end. The last line needs no line feed.
+    Text,
+    /// As they are, with any bytes up to the line feed, as in a dump of 0.4.0 or earlier.
+    Raw,
+    /// With backslash escapes, as `scan` prints them.
+    Escaped,
+    /// In quotes where needed, as a spreadsheet saves them.
+    Quoted,
 }
 
 /// The names of the CSV columns that have the keys and the values.
@@ -81,12 +117,18 @@ impl LoadArgs {
         })
     }
 
-    /// Returns the pair of an input line as it is to be written, or `None` if `--prefix` leaves it
-    /// out. Fails with a message if the line is invalid, or its expiry is unknown.
-    pub(super) fn select(&self, line: Result<Pair, String>) -> Result<Option<Pair>, String> {
-        let mut pair = line?;
+    /// Returns a pair of the input as it is to be written, or `None` if `--prefix` leaves it out.
+    /// Fails with a message if its key is too long for the namespace, or its expiry is unknown.
+    pub(super) fn select(
+        &self,
+        mut pair: Pair,
+        namespace: &Namespace,
+    ) -> Result<Option<Pair>, String> {
         if !pair.key.starts_with(self.prefix()) {
             return Ok(None);
+        }
+        if namespace.prefix().len() + pair.key.len() > KEY_LEN_MAX {
+            return Err(format!("with its namespace, the key is longer than {KEY_LEN_MAX} bytes"));
         }
         if let Expiry::Unknown { .. } = pair.expiry {
             pair.expiry = self.chosen_expiry(&pair.key)?;
@@ -101,14 +143,21 @@ impl LoadArgs {
         if let Some(CsvColumns { key, value }) = &self.csv {
             words += &format!("--csv={} ", quote(format!("{key},{value}").as_bytes()));
         }
-        if self.etcd {
-            words += "--etcd ";
+        if let Some(form) = self.lines {
+            words += &format!("--lines={form} ");
         }
-        if self.redis {
-            words += "--redis ";
+        for (is_set, flag) in [
+            (self.env, "--env "),
+            (self.json, "--json "),
+            (self.yaml, "--yaml "),
+            (self.etcd, "--etcd "),
+            (self.redis, "--redis "),
+            (self.consul, "--consul "),
+        ] {
+            words.extend(is_set.then_some(flag));
         }
-        if self.consul {
-            words += "--consul ";
+        if let Some(encoding) = self.encoding {
+            words += &format!("--encoding={} ", encoding.name());
         }
         if self.prefix.is_some() {
             words += &format!("--prefix={} ", quote(self.prefix()));
@@ -134,6 +183,11 @@ fn parse_lease_ttl(text: &str) -> Result<Expiry, String> {
     }
     let ttl = cli::parse_duration(text).map_err(|error| format!("{error}; or write `never`"))?;
     Ok(Expiry::AfterMs(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)))
+}
+
+fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("write a name such as windows-1252, utf-16le or shift_jis")
 }
 
 fn parse_columns(text: &str) -> Result<CsvColumns, String> {

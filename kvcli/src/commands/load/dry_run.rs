@@ -8,39 +8,29 @@ use clerk::{ClerkError, KeyRecord};
 use wire::RejectedReason;
 use wire::limits::KEYS_MAX;
 
-use super::{LoadArgs, unreadable};
+use super::reader::{Message, Reader};
+use super::unreadable;
 use crate::command_line::settings::Settings;
 use crate::commands::history::diff::{Counts, Difference, Printer};
 use crate::commands::history::reads::ask;
 use crate::failure::Failure;
-use crate::input::line_reader::{Line, LineReader, ReaderMessage};
 use crate::input::lines::Pair;
 use crate::output::{self, say};
 
-pub(super) fn run(
-    reader: &LineReader,
-    args: &LoadArgs,
-    settings: &Settings,
-) -> Result<(), Failure> {
+pub(super) fn run(reader: &Reader, settings: &Settings) -> Result<(), Failure> {
     let mut counts = Counts::default();
     let mut total = 0;
     loop {
         match reader.wait() {
-            ReaderMessage::Lines(lines) => {
-                let pair = |Line { number, pair }| {
-                    args.select(pair).map_err(|why| Failure::Usage(format!("line {number}: {why}")))
-                };
-                let selected = lines.into_iter().map(pair).filter_map(Result::transpose);
-                let pairs = selected.collect::<Result<Vec<_>, _>>()?;
+            Message::Records(records) => {
+                let pairs = Vec::from_iter(records.into_iter().filter_map(|record| record.pair));
                 total += pairs.len() as u64;
                 for chunk in pairs.chunks(KEYS_MAX) {
                     compare(chunk, &mut counts, settings)?;
                 }
             }
-            ReaderMessage::Warning(warning) => output::warn(settings.mode, &warning),
-            ReaderMessage::SkippedMark => {}
-            ReaderMessage::Failed(error) => return Err(unreadable(error)),
-            ReaderMessage::End(_) => break,
+            Message::Warning(warning) => output::warn(settings.mode, &warning),
+            Message::End(end) => break end.map_err(unreadable)?,
         }
     }
     let Counts { added, changed, .. } = counts;

@@ -9,7 +9,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
 use super::LoadArgs;
-use super::converted::invalid;
+use super::record::{NOT_UTF_8, invalid};
 use crate::input::lines::{Expiry, Pair};
 
 /// A key with its value and attributes, in an export of etcd or Consul. The names with capitals are
@@ -55,9 +55,7 @@ pub(super) fn etcd(
     }
     let Answer { header, kvs, more, count } = parse(input, "etcdctl get -w json")?;
     if header.is_none() && kvs.is_empty() {
-        return Err(invalid(
-            "not what `etcdctl get -w json` prints: it has no header and no keys".into(),
-        ));
+        return Err(invalid("not what `etcdctl get -w json` prints: it has no header and no keys"));
     }
     let found = kvs.len() as u64;
     let count = count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0);
@@ -70,7 +68,9 @@ pub(super) fn etcd(
     let lacks_values = found > 0 && kvs.iter().all(|entry| entry.value.is_none());
     let pairs = pairs(kvs, |key| documents::from_base64(&key), args, warnings)?;
     if lacks_values {
-        return Err(invalid(r#"the export has no values. Export without --keys-only, or load empty ones: jq '.kvs[].value = ""'"#.into()));
+        return Err(invalid(
+            r#"the export has no values. Export without --keys-only, or load empty ones: jq '.kvs[].value = ""'"#,
+        ));
     }
     Ok(pairs)
 }
@@ -101,6 +101,9 @@ fn parse<T: DeserializeOwned>(input: impl Read, command: &str) -> io::Result<T> 
     serde_json::from_reader(BufReader::new(input)).map_err(|error| match error.io_error_kind() {
         Some(kind) => kind.into(),
         None if error.is_eof() => invalid(format!("the output of `{command}` is cut off: {error}")),
+        None if error.to_string().starts_with("invalid unicode") => {
+            invalid(format!("line {}: {NOT_UTF_8}", error.line()))
+        }
         None => invalid(format!("not what `{command}` prints: {error}")),
     })
 }

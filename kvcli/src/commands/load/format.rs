@@ -1,15 +1,15 @@
-//! Recognises the format of an input by its beginning, before the first write. Formats with an end
-//! marker are verified to their end.
+//! Recognises the format of an input by its options, its name and its beginning.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Cursor, Read, Seek as _, SeekFrom};
+use std::io::{self, BufRead, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
 
 use cli::escape;
 
-use super::converted::{Converted, invalid};
-use super::{LoadArgs, exports};
-use crate::commands::backups::shown;
-use crate::input::{byte_order_mark, lines};
+use super::args::{LineForm, LoadArgs};
+use super::record::NOT_UTF_8;
+use super::tabbed::IF_OLD_DUMP;
+use super::table::Layout;
+use crate::input::lines;
 
 /// The maximum number of bytes that are read to recognise the format. A line with the longest key
 /// has its tab within them.
@@ -27,7 +27,7 @@ const FOREIGN: [(usize, &[u8], &str); 9] = [
     (0, b"\x1f\x8b\x08", "it is compressed: gzip -dc FILE | kvcli load"),
     (0, b"\x28\xb5\x2f\xfd", "it is compressed: zstd -dc FILE | kvcli load"),
     (0, b"\xfd7zXZ", "it is compressed: xz -dc FILE | kvcli load"),
-    (0, b"PK\x03\x04", "it is a zip archive: unpack it"),
+    (0, b"PK\x03\x04", "it is a zip archive or a spreadsheet: unpack it, or save it as CSV"),
     (257, b"ustar", "it is a tar archive: unpack it"),
     (backup::ETCD_MAGIC.0, backup::ETCD_MAGIC.1, backup::ETCD_ADVICE),
     (
@@ -39,117 +39,128 @@ const FOREIGN: [(usize, &[u8], &str); 9] = [
     (0, b"\"", "it begins with a quoted string: add --redis or --csv KEY,VALUE"),
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
+/// The format of an input.
+pub(super) enum Format {
     Backup,
+    Lines,
+    Table(Layout),
+    Redis,
     Etcd,
     Consul,
-    /// Lines of keys and values, or the format that `--csv` or `--redis` selects.
-    Text,
+    Env,
+    Json,
+    Yaml,
 }
 
-/// Recognises the format of `file`, and returns its content as lines, with warnings about data that
-/// is not loaded. An error of the kind `InvalidData` means that the input is refused.
-pub(super) fn open(mut file: File, args: &LoadArgs) -> io::Result<(Box<dyn Read>, Vec<String>)> {
-    let refuse = |why: String| invalid(format!("{} cannot be loaded: {why}", shown(args.path())));
-    let start = file.stream_position().ok();
-    let mut rest = BufReader::new(file.try_clone()?).take(SAMPLE_LEN);
+/// Reads as much of the beginning of `input` as `recognise` needs.
+pub(super) fn sample(input: impl BufRead, args: &LoadArgs) -> io::Result<Vec<u8>> {
+    let mut input = input.take(SAMPLE_LEN);
     let mut sample = Vec::new();
-    let mut warnings = Vec::new();
     // A person may type the lines one by one, so only a suspicious line is a reason to wait for
     // more.
-    rest.read_until(b'\n', &mut sample)?;
-    if is_binary(&sample) || matches!(unmarked(&sample).trim_ascii(), b"" | b"{" | b"[") {
-        rest.read_to_end(&mut sample)?;
+    input.read_until(b'\n', &mut sample)?;
+    if args.csv.is_some()
+        || is_binary(&sample)
+        || begins_with_header(&sample)
+        || matches!(sample.trim_ascii(), b"" | b"{" | b"[")
+    {
+        input.read_to_end(&mut sample)?;
     }
-    let format = match (recognise(&sample, args).map_err(refuse)?, args) {
-        (Format::Text | Format::Etcd, LoadArgs { etcd: true, .. }) => Format::Etcd,
-        (Format::Text | Format::Consul, LoadArgs { consul: true, .. }) => Format::Consul,
-        (found @ Format::Text, _)
-        | (found, LoadArgs { csv: None, redis: false, etcd: false, consul: false, .. }) => found,
-        (Format::Backup, _) => {
-            return Err(refuse("it is a backup: leave out the option for the format".into()));
-        }
-        (Format::Etcd, _) => {
-            return Err(refuse("it looks like an export of etcd: use --etcd".into()));
-        }
-        (Format::Consul, _) => {
-            return Err(refuse("it looks like an export of Consul: use --consul".into()));
-        }
-    };
-    if matches!(format, Format::Etcd | Format::Consul) {
-        byte_order_mark::skip(&mut sample).map_err(refuse)?;
-    } else if args.lease_ttl.is_some() && (format == Format::Backup || args.csv.is_some()) {
-        return Err(refuse("--lease-ttl has no effect on a backup or on CSV".into()));
-    }
-    if sample.is_empty() {
-        warnings.push("the input is empty".to_owned());
-    }
-    let mut input = Cursor::new(sample).chain(rest.into_inner());
-    let converted = match (format, &args.csv) {
-        (Format::Text, Some(columns)) => Converted::csv(input, &columns.key, &columns.value)?,
-        (Format::Text, None) if args.redis => Converted::redis(input, args.clone()),
-        (Format::Text, None) => return Ok((Box::new(input), warnings)),
-        (Format::Etcd, _) => {
-            Converted::new(exports::etcd(input, args, &mut warnings)?.into_iter().map(Ok))
-        }
-        (Format::Consul, _) => {
-            Converted::new(exports::consul(input, args, &mut warnings)?.into_iter().map(Ok))
-        }
-        (Format::Backup, _) => {
-            // A backup is read twice, to verify and to load it, which a pipe does not allow.
-            if start.is_none() {
-                let copy = tempfile::tempfile()
-                    .and_then(|mut copy| io::copy(&mut input, &mut copy).map(|_| copy));
-                file = copy.map_err(|error| {
-                    io::Error::other(format!(
-                        "cannot copy the backup to TMPDIR: {error}. Set TMPDIR, or name a file"
-                    ))
-                })?;
-            }
-            verified_backup(file, SeekFrom::Start(start.unwrap_or(0)), args, &mut warnings)
-                .map_err(|error| match error {
-                    backup::Error::Io(error) => error,
-                    error => refuse(error.to_string()),
-                })?
-        }
-    };
-    Ok((Box::new(converted), warnings))
+    Ok(sample)
 }
 
-fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
+/// Returns the format of an input that begins with `sample`. Fails with a message if that is none
+/// of ours, or another than the options name.
+pub(super) fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
+    let named = by_option(sample, args).transpose();
     if backup::is_backup(sample) {
-        return Ok(Format::Backup);
+        return match (named, args.encoding) {
+            (None, None) => Ok(Format::Backup),
+            _ => Err("it is a backup: leave out the options for the format".into()),
+        };
     }
-    let text = unmarked(sample);
+    if args.lines.is_some() {
+        return named.unwrap_or(Ok(Format::Lines));
+    }
+    let is_document = args.json || args.yaml || args.env;
+    let found = match (by_name(args), &named) {
+        (Some(format), None) if !is_binary(sample) && !is_record(sample) => return Ok(format),
+        _ if is_document && !is_binary(sample) => Format::Lines,
+        _ => by_content(sample, args)?,
+    };
+    match (found, named) {
+        (Format::Lines, None) if begins_with_header(sample) && line_count(sample) > 1 => {
+            Err("its first line may be a header. If so, add --csv key,value. If it is a key and a \
+                 value, add --lines text, or --lines raw for a dump of 0.4.0 or earlier"
+                .into())
+        }
+        (found, None) => Ok(found),
+        (Format::Etcd, _) if !args.etcd => {
+            Err("it looks like an export of etcd: use --etcd".into())
+        }
+        (Format::Consul, _) if !args.consul => {
+            Err("it looks like an export of Consul: use --consul".into())
+        }
+        (_, Some(named)) => named,
+    }
+}
+
+/// Returns the format that an option names, if any. Fails if the columns of `--csv` are missing.
+fn by_option(sample: &[u8], args: &LoadArgs) -> Result<Option<Format>, String> {
+    Ok(Some(match args {
+        LoadArgs { csv: Some(columns), .. } => Format::Table(Layout::find(sample, columns)?),
+        LoadArgs { lines: Some(LineForm::Quoted), .. } => Format::Table(Layout::tabbed()),
+        LoadArgs { lines: Some(_), .. } => Format::Lines,
+        LoadArgs { redis: true, .. } => Format::Redis,
+        LoadArgs { etcd: true, .. } => Format::Etcd,
+        LoadArgs { consul: true, .. } => Format::Consul,
+        LoadArgs { env: true, .. } => Format::Env,
+        LoadArgs { json: true, .. } => Format::Json,
+        LoadArgs { yaml: true, .. } => Format::Yaml,
+        _ => return Ok(None),
+    }))
+}
+
+/// Returns the format that the name of the file tells, for those that have no signature.
+fn by_name(args: &LoadArgs) -> Option<Format> {
+    let name = args.path().file_name()?.as_bytes().to_ascii_lowercase();
+    if name.ends_with(b".yaml") || name.ends_with(b".yml") {
+        Some(Format::Yaml)
+    } else if name.ends_with(b".env") || name.starts_with(b".env.") && !name.ends_with(b".json") {
+        Some(Format::Env)
+    } else {
+        None
+    }
+}
+
+/// Returns the format that `sample` looks like. `Lines` stands for any other text.
+fn by_content(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
     let foreign = FOREIGN
         .iter()
-        .find(|(at, magic, _)| text.get(*at..).is_some_and(|there| there.starts_with(magic)));
+        .find(|(at, magic, _)| sample.get(*at..).is_some_and(|there| there.starts_with(magic)));
     // Lines may have any bytes, so other data can pass for some lines by accident, but hardly for a
     // whole file. Of a large file only the start is known, so its signature counts for more.
     let is_cut = sample.len() as u64 == SAMPLE_LEN;
     if let Some((_, magic, why)) = foreign
         && is_cut
-        && is_binary(text)
+        && is_binary(sample)
         && TELLING_LEN_MIN <= magic.len()
     {
         return Err((*why).to_owned());
     }
-    let is_pair = |line: &[u8]| match line.strip_suffix(b"\n") {
-        Some(line) => lines::parse(line).is_ok(),
-        None => is_cut && (line.len() < text.len() || line.contains(&b'\t')),
-    };
-    if text.split_inclusive(|byte| *byte == b'\n').all(is_pair)
-        || byte_order_mark::is_at_beginning(text)
-    {
-        return Ok(Format::Text);
-    }
-    let json: Vec<u8> = text
+    let json: Vec<u8> = sample
         .iter()
         .copied()
         .filter(|byte| !byte.is_ascii_whitespace())
         .take(JSON_START_LEN)
         .collect();
+    let is_pair = |line: &[u8]| match line.strip_suffix(b"\n") {
+        Some(line) => lines::parse(line).is_ok(),
+        None => is_cut && (line.len() < sample.len() || line.contains(&b'\t')),
+    };
+    if sample.split_inclusive(|byte| *byte == b'\n').all(is_pair) || is_record(sample) {
+        return Ok(Format::Lines);
+    }
     let begins_with = |fields: &[&str]| {
         fields.iter().any(|field| json.starts_with(format!("{{\"{field}\"").as_bytes()))
     };
@@ -159,26 +170,50 @@ fn recognise(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
         Ok(Format::Consul)
     } else if begins_with(&["error", "errors", "errorCode", "code", "message", "level"]) {
         Err(format!(
-            "it is an error message: {}",
-            escape(text[..text.len().min(ERROR_SHOWN_MAX)].trim_ascii())
+            "it is an error message: {}. {IF_SETTINGS}",
+            escape(sample[..sample.len().min(ERROR_SHOWN_MAX)].trim_ascii())
         ))
-    } else if !is_binary(text)
-        && (args.csv.is_some() || args.redis || args.from_line > 1 || text.contains(&b'\t'))
+    } else if json.starts_with(b"{") && !begins_with(&["key", "key_b64", "value", "value_b64"]) {
+        Ok(Format::Json)
+    } else if !is_binary(sample)
+        && (args.csv.is_some() || args.redis || args.from_line > 1 || sample.contains(&b'\t'))
     {
-        Ok(Format::Text)
+        Ok(Format::Lines)
     } else if let Some((.., why)) = foreign {
         Err((*why).to_owned())
-    } else if is_binary(text) && args.csv.is_none() {
+    } else if matches!(sample, [1..=255, 0, ..] | [0, 1..=255, ..]) {
+        let order = if sample[0] == 0 { "be" } else { "le" };
+        Err(format!(
+            "it is binary, or UTF-16 without a byte order mark. If it is text, add --encoding \
+             utf-16{order}"
+        ))
+    } else if is_binary(sample) && args.csv.is_none() && sample.contains(&0) {
         Err("it is binary from offset 0 on, and neither a backup nor complete lines of keys and \
              values"
             .to_owned())
+    } else if is_binary(sample) && args.csv.is_none() {
+        Err(format!("it is binary, or {NOT_UTF_8}; {IF_OLD_DUMP}"))
     } else {
-        Ok(Format::Text) // its reader names the line and the reason
+        Ok(Format::Lines) // its reader names the line and the reason
     }
 }
 
-fn unmarked(text: &[u8]) -> &[u8] {
-    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
+/// The advice for a JSON object that was taken for something else.
+pub(super) const IF_SETTINGS: &str = "To load the fields of one JSON object as keys, add --json";
+
+/// Returns whether the sample begins with a line of a dump in JSON.
+fn is_record(sample: &[u8]) -> bool {
+    let line = sample.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
+    line.starts_with(b"{") && lines::parse(line).is_ok()
+}
+
+fn begins_with_header(sample: &[u8]) -> bool {
+    let line = sample.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
+    lines::split(line).is_some_and(|(key, value)| lines::is_header(key, value))
+}
+
+fn line_count(sample: &[u8]) -> usize {
+    sample.trim_ascii().split(|byte| *byte == b'\n').count()
 }
 
 /// Returns whether the sample has control characters or invalid UTF-8 before its first tab or line
@@ -187,27 +222,4 @@ fn is_binary(sample: &[u8]) -> bool {
     let key = sample.split(|byte| matches!(byte, b'\t' | b'\r' | b'\n')).next().unwrap_or_default();
     key.iter().any(u8::is_ascii_control)
         || std::str::from_utf8(key).is_err_and(|error| error.error_len().is_some())
-}
-
-fn verified_backup(
-    mut file: File,
-    start: SeekFrom,
-    args: &LoadArgs,
-    warnings: &mut Vec<String>,
-) -> Result<Converted, backup::Error> {
-    file.seek(start)?;
-    let summary = backup::read(&file, |_| true, |_| {})?;
-    if summary.users + summary.leases > 0 {
-        let backup::Summary { users, leases, .. } = summary;
-        warnings.push(format!(
-            "only keys are loaded; `kvnode restore` also brings back the {users} users and \
-             {leases} leases of this backup"
-        ));
-    }
-    file.seek(start)?;
-    Ok(Converted::backup(
-        backup::Reader::new(file)?,
-        args.prefix().to_vec(),
-        summary.cluster_time_ms,
-    ))
 }
