@@ -72,3 +72,20 @@ impl Batch {
 fn len(pair: &Pair, namespace: &Namespace) -> usize {
     namespace.prefix().len() + pair.key.len() + pair.value.len()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_expires_shares_no_batch() {
+        let namespace = Namespace::default();
+        let lasting = Pair::new(b"k".into(), Vec::new()).unwrap();
+        let expiring = Pair { expiry: Expiry::AfterMs(1000), ..lasting.clone() };
+        let has_room = |first: &Pair, next: &Pair| {
+            Batch::new(1, first.clone(), &namespace).has_room_for(next, &namespace)
+        };
+        assert!(has_room(&lasting, &lasting));
+        assert!(!has_room(&lasting, &expiring) && !has_room(&expiring, &lasting));
+    }
+}

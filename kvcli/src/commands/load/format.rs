@@ -193,6 +193,8 @@ fn by_content(sample: &[u8], args: &LoadArgs) -> Result<Format, String> {
             .to_owned())
     } else if is_binary(sample) && args.csv.is_none() {
         Err(format!("it is binary, or {NOT_UTF_8}; {IF_OLD_DUMP}"))
+    } else if args.path().extension().is_some_and(|end| end == "json") && !json.starts_with(b"{") {
+        Ok(Format::Json)
     } else {
         Ok(Format::Lines) // its reader names the line and the reason
     }

@@ -147,6 +147,8 @@ fn second_reading(line: &[u8], key: &[u8], value: &[u8]) -> Option<&'static str>
         Some("the tabs at its end may be empty columns. If so, add --lines quoted")
     } else if matches!(key, [b'"', .., b'"']) || lines::is_quoted_cell(value) {
         Some("its quotes may be those of a spreadsheet. To remove them, add --lines quoted")
+    } else if value.contains(&b'\t') {
+        Some("it may have more than two columns. If so, name two of a header with --csv KEY,VALUE")
     } else if line.contains(&b'\\') && unescaped(line).is_some() {
         Some("its backslashes may be the escapes of `scan`. To decode them, add --lines escaped")
     } else {
@@ -223,13 +225,14 @@ mod tests {
 
     #[test]
     fn a_line_with_two_readings_is_refused_and_each_named_option_gives_its_reading() {
-        let cases: [(&[u8], &str, &[u8], &[u8]); 6] = [
+        let cases: [(&[u8], &str, &[u8], &[u8]); 7] = [
             (b"k\tC:\\temp\n", "--lines escaped", b"k", b"C:\temp"),
             (b"\"k\"\t\"v\"\n", "--lines quoted", b"k", b"v"),
             (b"k\t\"{\"\"a\"\":1}\"\n", "--lines quoted", b"k", b"{\"a\":1}"),
             (b"k\tv\t\t\n", "--lines quoted", b"k", b"v"),
             (b"k\tM\xfc\n", "--encoding windows-1252", b"k", "Mü".as_bytes()),
             (b"k\tv\r\nk\tv\n", "--lines text", b"k", b"v"),
+            (b"k\tv\tw\n", "--lines text", b"k", b"v\tw"),
         ];
         for (input, option, key, value) in cases {
             let said = load(input, &[]).unwrap_err();
@@ -241,7 +244,7 @@ mod tests {
 
     #[test]
     fn backslashes_and_quotes_with_one_reading_are_part_of_the_value() {
-        for value in [r"C:\Users\new", r#"{"a":"x\"y"}"#, r#""alice""#, r#""a", "b""#, "a\tb"] {
+        for value in [r"C:\Users\new", r#"{"a":"x\"y"}"#, r#""alice""#, r#""a", "b""#] {
             assert_eq!(load(format!("k\t{value}\n"), &[]), Ok(dump([("k", value)])));
         }
     }

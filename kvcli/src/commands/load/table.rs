@@ -150,7 +150,9 @@ fn places(row: &ByteRecord, name: &str) -> Vec<usize> {
 
 /// Returns the message for a `header` that lacks one of the `names`.
 fn missing(header: &ByteRecord, names: [&String; 2]) -> String {
-    if str::from_utf8(header.as_slice()).is_err() {
+    if header.is_empty() {
+        return "it is empty, and has no header".into();
+    } else if str::from_utf8(header.as_slice()).is_err() {
         return format!("its header: {NOT_UTF_8}");
     }
     let name = names.into_iter().find(|name| places(header, name).is_empty()).unwrap_or(names[0]);
