@@ -539,7 +539,7 @@ components:
     At:
       name: at
       in: query
-      description: Reads the past, at a position, an age such as 10m, or a time in UTC.
+      description: Reads the past, at a position, an age such as 10m, or a time with Z or an offset.
       schema: {type: string, example: now}
     Cut:
       name: cut

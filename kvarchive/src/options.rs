@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Parser};
-use jiff::ZonedDateTime;
+use jiff::tz::TimeZone;
 use raft::Index;
 use wire::At;
 
@@ -244,20 +244,17 @@ fn target(text: &str) -> Result<String, String> {
     Bucket::parse(text).map(|_| text.to_owned())
 }
 
-fn moment(text: &str) -> Result<Moment, &'static str> {
-    let parse_time = |text: &str| match cli::parse_duration(text) {
-        Ok(age) => Some(age.into()),
-        Err(_) => cli::parse_time(text, &ZonedDateTime::now())
-            .map(|time| At::WallMs(time.as_millisecond().try_into().unwrap_or(0))),
-    };
-    match At::parse(if text == "latest" { "now" } else { text }, parse_time) {
-        Some(At::Now) => Ok(Moment::Latest),
-        Some(At::Position(position)) => Ok(Moment::Position(Index(position))),
-        Some(At::WallMs(wall_ms)) => Ok(Moment::WallMs(wall_ms)),
-        Some(At::AgeMs(age_ms)) => Ok(Moment::WallMs(time::now_ms().saturating_sub(age_ms))),
-        None => Err("expected a position such as 4711, an age such as 10m, a time such as 14:30, \
-                     2027-01-31 or 2027-01-31T14:30:00Z, or `latest`"),
-    }
+fn moment(text: &str) -> Result<Moment, cli::TimeError> {
+    let at = At::parse(text, |text| match text.eq_ignore_ascii_case("latest") {
+        true => Ok(At::Now),
+        false => cli::parse_age_or_time(text, Some(&TimeZone::system())),
+    });
+    Ok(match at? {
+        At::Now => Moment::Latest,
+        At::Position(position) => Moment::Position(Index(position)),
+        At::WallMs(wall_ms) => Moment::WallMs(wall_ms),
+        At::AgeMs(age_ms) => Moment::WallMs(time::now_ms().saturating_sub(age_ms)),
+    })
 }
 
 fn seconds_or_more(text: &str) -> Result<Duration, String> {

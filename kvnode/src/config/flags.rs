@@ -145,7 +145,7 @@ pub(crate) enum CertsCommand {
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// Renew only those that expire within this time, such as 60d
-        #[arg(long, value_name = "TIME", value_parser = parse_period)]
+        #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
         expiring_within: Option<Duration>,
         #[command(flatten)]
         args: CertsArgs,
@@ -637,16 +637,12 @@ fn parse_cluster(text: &str) -> Result<Cluster, String> {
 }
 
 fn parse_tick(text: &str) -> Result<Duration, String> {
-    let tick = cli::parse_duration(text).map_err(|error| format!("{error}; write 10ms"))?;
+    let tick = cli::parse_duration(text).map_err(|error| error.to_string())?;
     if (Duration::from_millis(1)..=Duration::from_secs(1)).contains(&tick) {
         Ok(tick)
     } else {
         Err("a tick is from 1ms to 1s".to_owned())
     }
-}
-
-fn parse_period(text: &str) -> Result<Duration, String> {
-    cli::parse_duration(text).map_err(|error| format!("{error}; write 60d"))
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {

@@ -27,6 +27,6 @@ pub use progress::Progress;
 pub use service::Service;
 pub use size::parse_size;
 pub use table::table;
-pub use time::parse_time;
+pub use time::{TimeError, format_time, parse_age_or_time};
 pub use unnamed_file::{PostponedSignals, UNFINISHED, UnnamedFile};
 pub use variables::{unknown_option_variables, unknown_variables};

@@ -97,13 +97,13 @@ encoded! {
 }
 
 impl At {
-    /// Parses a log position, `now`, or an age or time that `parse_time` accepts. Returns `None`
-    /// for any other text.
+    /// Parses a log position, `now`, or else an age or a time, with `parse_time`.
     #[doc(hidden)]
-    pub fn parse(text: &str, parse_time: impl FnOnce(&str) -> Option<At>) -> Option<At> {
+    pub fn parse<E>(text: &str, parse_time: impl FnOnce(&str) -> Result<At, E>) -> Result<At, E> {
+        let text = text.trim();
         match text.parse() {
-            Ok(position) => Some(At::Position(position)),
-            Err(_) if text == "now" => Some(At::Now),
+            Ok(position) => Ok(At::Position(position)),
+            Err(_) if text.eq_ignore_ascii_case("now") => Ok(At::Now),
             Err(_) => parse_time(text),
         }
     }

@@ -63,14 +63,16 @@ fn value_len_max(cut: Option<Vec<u8>>) -> Result<usize, Response<'static>> {
 }
 
 fn moment(at: &[u8]) -> Result<At, Response<'static>> {
-    let parse_time = |text: &str| {
-        let age = cli::parse_duration(text).map(At::from).ok();
-        age.or_else(|| humantime::parse_rfc3339(text).map(At::from).ok())
-    };
-    At::parse(&String::from_utf8_lossy(at), parse_time).ok_or_else(|| {
-        bad("at: expected a position such as 4711, an age such as 10m, a time such as \
-             2027-01-31T14:30:00Z, or `now`")
-    })
+    let mut text = String::from_utf8_lossy(at).into_owned();
+    // In a URL, the `+` of an offset such as `+02:00` stands for a space.
+    if let Some((time, offset)) = text.rsplit_once(' ')
+        && time.contains(':')
+        && offset.starts_with(|c: char| c.is_ascii_digit())
+    {
+        text = format!("{time}+{offset}");
+    }
+    At::parse(&text, |text| cli::parse_age_or_time(text, None))
+        .map_err(|error| bad(&format!("at: {error}")))
 }
 
 /// Handles `GET /watch?prefix=P&since=N`, or `?key=K` to watch one key. Without `since` or a
