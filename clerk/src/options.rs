@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use raft::ClusterId;
 #[cfg(feature = "tls")]
 use tls::Client as Tls;
-use wire::limits::TOKEN_LEN_MAX;
 use wire::{AccessToken, SessionId};
 
 use crate::core::{Core, CoreConfig, Timeouts};
@@ -86,10 +85,7 @@ impl Options {
     /// Reads `token_file` for the first time. Later failures to read it are not errors.
     pub(crate) fn read_token_file(mut self) -> Result<Options, ClerkError> {
         if let Some(path) = self.token_file.as_ref().filter(|_| self.token.is_none()) {
-            let named = |error: std::io::Error| {
-                std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-            };
-            self.token = Some(read_token(path).map_err(named).map_err(local("reading the token"))?);
+            self.token = Some(read_token(path).map_err(local("reading the token"))?);
             self.token_file.take_if(|path| !path.is_file()); // a pipe can be read only once
         }
         Ok(self)
@@ -121,20 +117,29 @@ pub fn new_core(endpoints: &[String], options: &Options) -> Result<Core, ClerkEr
     Ok(core)
 }
 
-/// Reads an access token from a file that `kvcli user token` has written.
+/// Reads an access token from a file that `kvcli user token` has written. The file may since have
+/// been saved with a byte order mark, as UTF-16, or with other spaces and line ends.
 ///
 /// # Errors
-/// Fails if the file cannot be read, or holds anything but one word.
+/// Fails if the file cannot be read, or holds anything but one word. The message names the file,
+/// unless its name looks like a token.
 pub fn read_token(path: &Path) -> io::Result<AccessToken> {
-    match std::fs::read_to_string(path)?.trim_end() {
-        token
-            if (1..=TOKEN_LEN_MAX).contains(&token.len())
-                && !token.contains(char::is_whitespace) =>
-        {
-            Ok(AccessToken(token.to_owned()))
-        }
-        _ => Err(io::Error::other(
-            "it holds no token, which is one word, as `kvcli user token NAME` prints it",
-        )),
-    }
+    let no_token = "it holds no token, which is one word, as `kvcli user token NAME` prints it";
+    let token = text::read_file(path)
+        .and_then(|text| AccessToken::parse(&text).ok_or_else(|| io::Error::other(no_token)));
+    token.map_err(|error| {
+        let name = path.to_string_lossy();
+        let message = match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename if is_like_token(&name) => {
+                "expected the name of a file, not the token itself".to_owned()
+            }
+            _ => format!("{name}: {error}"),
+        };
+        io::Error::new(error.kind(), message)
+    })
+}
+
+/// Returns whether `name` is too long for a usual file name, and has no extension or directory.
+fn is_like_token(name: &str) -> bool {
+    name.len() >= 32 && !name.contains(['.', '/'])
 }

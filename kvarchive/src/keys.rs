@@ -12,6 +12,8 @@ use itertools::Itertools as _;
 use crate::failure::{Exit, Failure};
 use crate::name::KeyTag;
 
+const PRIVATE_KEY_PREFIX: &str = "AGE-SECRET-KEY-";
+
 /// A public key for which objects are encrypted.
 #[derive(Clone, Debug)]
 pub(crate) struct PublicKey(String);
@@ -32,7 +34,8 @@ impl FromStr for PublicKey {
     /// Accepts any text as a public key, and leaves the check to [`Encryption::new`]. If it failed
     /// here, clap would print the text, which may be a private key given by mistake.
     fn from_str(text: &str) -> Result<PublicKey, Self::Err> {
-        Ok(PublicKey(text.trim().to_owned()))
+        // `--recipient "$(cat FILE)"` brings the byte order mark of that file along.
+        Ok(PublicKey(text::decode(text.as_bytes()).unwrap_or_default().trim().to_owned()))
     }
 }
 
@@ -95,10 +98,16 @@ impl PrivateKeys {
         let mut keys = Vec::new();
         for file in files {
             let unusable = |why: &dyn std::fmt::Display| {
-                Exit::Usage.with_message(format!("--key-file {}: {why}", file.display()))
+                Exit::Usage.with_message(match file.to_string_lossy() {
+                    name if name.contains(PRIVATE_KEY_PREFIX) => {
+                        "--key-file: expected the name of a file, not the key itself".to_owned()
+                    }
+                    name => format!("--key-file {name}: {why}"),
+                })
             };
-            let opened = std::fs::File::open(file).map_err(|error| unusable(&error))?;
-            let parsed = age::IdentityFile::from_buffer(io::BufReader::new(opened)).ok();
+            let text = text::read_file(file).map_err(|error| unusable(&error))?;
+            let trimmed = text.split(['\r', '\n']).map(str::trim).join("\n");
+            let parsed = age::IdentityFile::from_buffer(trimmed.as_bytes()).ok();
             let found = parsed.and_then(|parsed| parsed.into_identities().ok());
             keys.extend(found.filter(|found| !found.is_empty()).ok_or_else(|| {
                 unusable(&"expected the private key from `kvarchive keygen` or `age-keygen`")

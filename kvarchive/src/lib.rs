@@ -60,5 +60,6 @@ fn run_command(command: Command) -> Result<(), Failure> {
 
 /// Writes a line to standard error.
 fn log(line: impl std::fmt::Display) {
+    let line = cli::printable_message(&line.to_string());
     let _ = writeln!(std::io::stderr(), "kvarchive: {line}");
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io;
 
 use clerk::{ClerkError, Reason, ResumeToken};
-use cli::escape;
+use cli::{escape, one_line, printable_message};
 use nix::sys::signal::Signal;
 
 use crate::output::json;
@@ -95,9 +95,9 @@ impl Failure {
             return format!("{}\n{outcomes}", why.text());
         }
         if let Failure::Unfinished { why, next } = self {
-            return format!("{}\n{next}", why.text());
+            return format!("{}\n{}", why.text(), printable_message(next));
         }
-        let mut text = format!("kvcli: {}", self.message());
+        let mut text = format!("kvcli: {}", printable_message(&self.message()));
         let (error, finish, hint) = match self {
             Failure::NotHealthy(_) | Failure::Stopped(_) | Failure::Exited(_) => {
                 return String::new();
@@ -127,7 +127,7 @@ impl Failure {
             let _ = write!(text, "\n  {}", escape(line.as_bytes()));
         }
         if let Some(hint) = hint {
-            let _ = write!(text, "\n{hint}");
+            text.extend(hint.lines().flat_map(|line| ["\n".to_owned(), one_line(line)]));
         }
         if let Some(finish) = finish {
             let _ = write!(text, "\nfinish safely with: {finish}");

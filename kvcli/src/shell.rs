@@ -10,7 +10,7 @@ mod completion; // completion of commands, options and keys
 mod prompt; // reads lines from a terminal
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, BufRead, BufReader, IsTerminal as _, Read as _, Write as _};
 
 use anyhow::Context as _;
 use clerk::{Namespace, Options};
@@ -26,8 +26,11 @@ use crate::commands;
 use crate::demo::Controls;
 use crate::exit::{self, report};
 use crate::failure::Failure;
-use crate::input::byte_order_mark;
 use crate::output::say;
+
+/// The maximum length of a line of a script, in bytes. It has room for a `cas` with two of the
+/// largest values, however they are quoted.
+const LINE_LEN_MAX: usize = 12 << 20;
 
 const HELP: &str = "In this shell:
   help [COMMAND]   describe a command and its options
@@ -105,27 +108,10 @@ pub(crate) fn run_in_demo(controls: &mut Controls<'_>) -> anyhow::Result<()> {
 
 impl Shell<'_> {
     fn script(&self) -> Result<u8, Failure> {
-        let mut is_first = true;
-        loop {
-            // Lock stdin for one line only. A command that reads standard input is refused, but may
-            // check whether it is a terminal.
-            let mut line = Vec::new();
-            let read = io::stdin()
-                .lock()
-                .read_until(b'\n', &mut line)
-                .context("cannot read standard input")
-                .map_err(Failure::Local)?;
-            if read == 0 {
-                return Ok(0);
-            }
-            if std::mem::take(&mut is_first)
-                && byte_order_mark::skip(&mut line).map_err(Failure::Usage)?
-                && self.error_mode() != Mode::Json
-            {
-                // ignore errors of stderr
-                let _ = writeln!(io::stderr(), "{}", byte_order_mark::SKIPPED);
-            }
-            let code = match self.interpret(&line, "") {
+        let mut input = BufReader::new(text::stream(io::stdin()));
+        for number in 1.. {
+            let Some(line) = read_line(&mut input, number)? else { break };
+            let code = match self.interpret(line.as_bytes(), "") {
                 Step::End => return Ok(0),
                 Step::Done(code) => code,
                 Step::Run(cli, _) => self.run(*cli),
@@ -134,6 +120,7 @@ impl Shell<'_> {
                 return Ok(code);
             }
         }
+        Ok(0)
     }
 
     fn run_interactive(
@@ -187,7 +174,7 @@ impl Shell<'_> {
                 ));
             }
             Ok(Line::Command(words)) => words,
-            Err(unclosed) => return refuse(unclosed.to_string()),
+            Err(why) => return refuse(why),
         };
         let mut line = vec!["kvcli".into()];
         line.extend(words.iter().cloned());
@@ -237,12 +224,21 @@ impl Shell<'_> {
     }
 }
 
-fn parse(line: &[u8]) -> Result<Line, words::Unclosed> {
-    let line = line.trim_ascii();
-    if line.starts_with(b"#") {
-        return Ok(Line::Nothing);
+/// Reads line `number` of a script, or returns `None` at its end.
+fn read_line(input: &mut impl BufRead, number: usize) -> Result<Option<String>, Failure> {
+    let mut line = Vec::new();
+    let read = input.take(LINE_LEN_MAX as u64 + 1).read_until(b'\n', &mut line);
+    match read.context("cannot read standard input").map_err(Failure::Local)? {
+        0 => Ok(None),
+        1..=LINE_LEN_MAX => String::from_utf8(line)
+            .map(Some)
+            .map_err(|_| Failure::Usage(text::NotText { line: number }.to_string())),
+        _ => Err(Failure::Usage(format!("line {number} has more than {} MiB", LINE_LEN_MAX >> 20))),
     }
-    let mut words = words::split(line)?;
+}
+
+fn parse(line: &[u8]) -> Result<Line, String> {
+    let mut words = words::split_script_line(line.trim_ascii())?;
     // A command copied from elsewhere begins with the program's name.
     if words.first().is_some_and(|word| word == "kvcli") && words.len() > 1 {
         words.remove(0);

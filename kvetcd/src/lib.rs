@@ -65,5 +65,6 @@ fn run_command(options: options::Options) -> Result<(), Failure<u8>> {
 /// Writes a log line to stderr. Client requests cannot trigger log lines, so there is no rate
 /// limit.
 fn log(line: impl std::fmt::Display) {
+    let line = cli::printable_message(&line.to_string());
     let _ = writeln!(std::io::stderr(), "kvetcd: {line}");
 }

@@ -60,11 +60,13 @@ impl<T, E: Into<anyhow::Error>> OrExit<T> for Result<T, E> {
 /// Prints a result to stdout. A closed pipe is no error.
 pub(crate) fn say(line: impl fmt::Display) {
     use std::io::Write;
-    let _ = writeln!(std::io::stdout(), "{line}");
+    let lines = Vec::from_iter(line.to_string().split('\n').map(cli::one_line));
+    let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
 }
 
 /// Prints a warning of an offline command to stderr.
 pub(crate) fn warn(line: impl fmt::Display) {
     use std::io::Write;
+    let line = cli::printable_message(&line.to_string());
     let _ = writeln!(std::io::stderr(), "kvnode: warning: {line}");
 }

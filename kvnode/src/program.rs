@@ -39,9 +39,11 @@ fn run_command() -> Result<u8, Failure> {
     {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() && logging::is_journal() => {
-            return Err(Exit::Usage.with_message(error.to_string().trim_start_matches("error: ")));
+            let message = cli::printable_usage(error).to_string();
+            let message = message.trim_start_matches("error: ").trim_end().replace('\n', "\n  ");
+            return Err(Exit::Usage.with_message(message));
         }
-        Err(error) => return Ok(PROGRAM.print_usage(&error)),
+        Err(error) => return Ok(PROGRAM.print_usage(error)),
     };
     if let Some(flags) = run_flags(&matches) {
         if matches!(cli.command, Some(Command::Config(_))) {

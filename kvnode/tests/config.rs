@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 const FILE: &str = "n1.toml";
 
 /// Runs `kvnode` in a directory with this configuration file.
-fn kvnode(text: &str, args: &[&str], environment: &[(&str, &str)]) -> Output {
+fn kvnode(text: impl AsRef<[u8]>, args: &[&str], environment: &[(&str, &str)]) -> Output {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(FILE), text).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_kvnode"));
@@ -151,7 +151,7 @@ fn all_errors_of_a_config_file_are_listed_in_line_order() {
         .collect();
     assert_eq!(
         (output.status.code(), places),
-        (Some(78), vec!["n1.toml:1", "n1.toml:2", "n1.toml:3"]),
+        (Some(78), vec!["n1.toml:1", "  n1.toml:2", "  n1.toml:3"]),
         "{errors}"
     );
 }
@@ -249,4 +249,14 @@ fn config_check_detects_unusable_directories_files_and_addresses() {
     check("apply-trace = '/dev/null'", 78, "not a regular file");
     check("name = 'n2'\ncluster = 'n2=localhost:1'", 78, "the data of n1, not of n2");
     check("listen-client = '203.0.113.9:1'\ninsecure = true", 78, "cannot listen on");
+}
+
+#[test]
+fn a_config_file_gives_the_same_settings_in_every_saved_form() {
+    let text = "tick = \"20MS\"\nname = \"n7\"\n";
+    for (form, bytes) in test_support::saved::forms(text) {
+        let output = kvnode(bytes, &["config", "show", "--config", FILE], &[]);
+        let shown = String::from_utf8(output.stdout).unwrap();
+        assert!(shown.contains("tick = \"20MS\"") && shown.contains("\"n7\""), "{form}: {shown}");
+    }
 }

@@ -40,5 +40,5 @@ pub use cluster::Cluster;
 pub use launcher::{Node, ProcessState};
 pub use page;
 pub use status::Status;
-pub use test_support::host;
+pub use test_support::{host, saved};
 pub use wait::{wait_for, wait_until};

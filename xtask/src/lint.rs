@@ -15,7 +15,7 @@ pub(crate) fn run(install: bool) -> Result<()> {
     scripts::run(install)?;
     // Without `--no-verify` this would also build the packages, from scratch.
     let published =
-        ["raft", "wire", "health", "tls", "clerk"].map(|name| format!("-pkvraft-{name}"));
+        ["raft", "wire", "health", "text", "tls", "clerk"].map(|name| format!("-pkvraft-{name}"));
     shell::run(
         cargo().args(["package", "--quiet", "--no-verify", "--allow-dirty"]).args(published),
     )?;

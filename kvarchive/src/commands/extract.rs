@@ -1,7 +1,7 @@
 //! `kvarchive extract`: writes the state of one moment as an ordinary backup.
 
 use std::io::{self, IsTerminal as _, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use backup::Summary;
 use cli::{NewFile, NewFileError, Progress};
@@ -17,6 +17,7 @@ use crate::target::Target;
 use crate::time::{self, shown};
 
 pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
+    check_order(args)?;
     let keys = PrivateKeys::read(&args.keys.key_file)?;
     let mut output = Output::open(args)?;
     super::say_time("--at", Some(args.at));
@@ -50,6 +51,19 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
         }
         None => writeln!(io::stderr(), "{line}").map_err(Failure::from),
     }
+}
+
+/// Fails if the file looks like an archive and the target does not.
+fn check_order(args: &ExtractArgs) -> Result<(), Failure> {
+    let is_archive = |name: &str| name.contains("://") || Path::new(name).is_dir();
+    let (target, file) = (&args.source.target, args.file.to_string_lossy());
+    if is_archive(&file) && !is_archive(target) {
+        return Err(Exit::Usage.with_message(format!(
+            "the archive comes first, and then the new file: kvarchive extract {}",
+            cli::words::join([args.file.as_os_str(), target.as_ref()])
+        )));
+    }
+    Ok(())
 }
 
 struct Extracted {
@@ -157,7 +171,11 @@ impl Write for Output {
 }
 
 fn name(args: &ExtractArgs) -> String {
-    if args.file == *"-" { "standard output".to_owned() } else { args.file.display().to_string() }
+    if args.file == *"-" {
+        "standard output".to_owned()
+    } else {
+        cli::one_line(&args.file.to_string_lossy())
+    }
 }
 
 fn file_failure(args: &ExtractArgs, error: &NewFileError) -> Failure {

@@ -30,7 +30,12 @@ use crate::trouble::Trouble;
 pub(super) fn client(ca_bundle: Option<&Path>) -> Result<reqwest::Client, String> {
     let trusted = match ca_bundle {
         Some(path) => tls::certificates(path).map_err(|error| format!("the CA bundle {error}"))?,
-        None => rustls_native_certs::load_native_certs().certs,
+        None => {
+            // That library skips a certificate after a byte order mark.
+            let file = std::env::var_os("SSL_CERT_FILE");
+            let named = file.and_then(|file| tls::certificates(file.as_ref()).ok());
+            [rustls_native_certs::load_native_certs().certs, named.unwrap_or_default()].concat()
+        }
     };
     let tls = tls::web_config(trusted)
         .ok_or("No CA certificates were found: install ca-certificates, or set SSL_CERT_FILE")?;

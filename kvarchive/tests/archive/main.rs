@@ -15,6 +15,7 @@ mod saving; // `kvarchive save`, and signals
 mod services; // the rules and faults of S3, Azure and Google
 mod successors; // clusters that are restored, founded again, or rolled back
 mod targets; // targets that refuse, stall or are full, and pruning
+mod typed_text; // key files as people save them, and mistakes in arguments
 mod undo; // `kvcli revert --archive`
 mod verdicts; // what `status` and the metrics call restorable
 mod writer; // a client that knows the keys of each position

@@ -50,10 +50,11 @@ fn setting(service: &Service, key: &'static str) -> Option<Setting> {
     }
     let file = service.config_file();
     let path = Path::new(&file);
-    let text = |_: &str, value: &DeValue<'_>, source: &str| {
+    let convert = |_: &str, value: &DeValue<'_>, source: &str| {
         Ok(value.as_str().unwrap_or(source).to_owned())
     };
-    let entry = settings_file::parse(path, &std::fs::read(path).ok()?, text).ok()?.remove(key)?;
+    let entry =
+        settings_file::parse(path, &text::read_file(path).ok()?, convert).ok()?.remove(key)?;
     let origin = Origin::File { path: path.to_owned(), line: entry.line };
     Some(Setting { key, text: entry.value, origin })
 }

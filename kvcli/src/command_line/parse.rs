@@ -21,7 +21,7 @@ use crate::command_line::{self, Cli, PLACEHOLDER, suggestions};
 /// Returns clap's errors, which include requests for help. Also fails if the command does not use a
 /// given global option, if VALUE is missing, or if `--help` comes with an operand.
 pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
-    let parsed = read(words);
+    let parsed = read(words).map_err(cli::printable_usage);
     if let Ok(cli) = &parsed
         && let Some(option) =
             cli.global.given().find(|option| !command_line::uses(cli.command.name(), option))

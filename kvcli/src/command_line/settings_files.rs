@@ -61,17 +61,17 @@ impl SettingsFile {
     }
 
     fn read(path: &Path) -> Result<SettingsFile, String> {
-        let bytes = std::fs::read(path).map_err(|error| {
+        let text = text::read_file(path).map_err(|error| {
             format!(
                 "cannot read the settings file {}: {error}. To do without: --config /dev/null",
                 path.display()
             )
         })?;
-        SettingsFile::parse(path, &bytes)
+        SettingsFile::parse(path, &text)
     }
 
-    fn parse(path: &Path, bytes: &[u8]) -> Result<SettingsFile, String> {
-        let mut entries = settings_file::parse(path, bytes, checked_text)?;
+    fn parse(path: &Path, text: &str) -> Result<SettingsFile, String> {
+        let mut entries = settings_file::parse(path, text, checked_text)?;
         let mut file = SettingsFile(Vec::new());
         for key in KEYS {
             let Some(Entry { line, value }) = entries.remove(key) else { continue };
@@ -167,7 +167,7 @@ mod tests {
     fn chosen(options: &str, variables: &[(&str, &str)], files: [&str; 2]) -> String {
         let words = cli::words::split(format!("kvcli {options} get k").as_bytes()).unwrap();
         let files = ["/user/f", "/system/f"].into_iter().zip(files);
-        let files = files.map(|(path, text)| SettingsFile::parse(path.as_ref(), text.as_bytes()));
+        let files = files.map(|(path, text)| SettingsFile::parse(path.as_ref(), text));
         let files = SettingsFiles { files: files.map(Result::unwrap).collect(), are_usual: false };
         let env = |name: &str| Some(variables.iter().find(|(set, _)| *set == name)?.1.into());
         let chosen = Chosen::new(&parse(&words).unwrap().global, env, &files).unwrap();
@@ -221,7 +221,7 @@ mod tests {
     #[test]
     fn the_value_of_an_unknown_setting_is_never_printed() {
         for line in ["token = kvt_SECRET", "token = 'kvt_SECRET'"] {
-            let error = SettingsFile::parse("f.toml".as_ref(), line.as_bytes()).unwrap_err();
+            let error = SettingsFile::parse("f.toml".as_ref(), line).unwrap_err();
             assert!(error.contains("unknown setting token") && !error.contains("kvt_"), "{error}");
         }
     }
@@ -229,26 +229,25 @@ mod tests {
     #[test]
     fn a_mistake_in_a_settings_file_is_named_with_its_line() {
         for (line, expected) in [
-            (&b"endpoint = 'a'"[..], "unknown setting endpoint; did you mean endpoints?"),
-            (b"tls_ca = 'a'", "did you mean tls-ca?"),
-            (b"colour = 'a'", "the settings are endpoints, timeout,"),
-            (b"endpoints = db1", "write endpoints = \"db1\""),
-            (b"endpoints = []", "write it like endpoints = [\"db1:7117\""),
-            (b"endpoints = {}", "write it like endpoints"),
-            (b"endpoints = ['a', 1]", "write it like endpoints"),
-            (b"endpoints = ['a:x']", "\"a:x\" is not an address"),
-            (b"timeout = 5", "write it like timeout = \"5s\""),
-            (b"timeout = 'soon'", "is not a duration"),
-            (b"output = 'xml'", "is not an output mode"),
-            (b"tls = ''", "write it like tls = \"FILE\""),
-            (b"tls-ca = 'a'\ntls = 'b'", "tls-ca conflicts with tls"),
-            (b"tls-cert = 'a'", "tls-cert needs tls-key"),
-            (b"tls-key = 'a'", "tls-key needs tls-cert"),
-            (b"namespace = 'again'", "may appear only once"),
-            (b"tls = '\xff'", "not text in UTF-8"),
+            ("endpoint = 'a'", "unknown setting endpoint; did you mean endpoints?"),
+            ("tls_ca = 'a'", "did you mean tls-ca?"),
+            ("colour = 'a'", "the settings are endpoints, timeout,"),
+            ("endpoints = db1", "write endpoints = \"db1\""),
+            ("endpoints = []", "write it like endpoints = [\"db1:7117\""),
+            ("endpoints = {}", "write it like endpoints"),
+            ("endpoints = ['a', 1]", "write it like endpoints"),
+            ("endpoints = ['a:x']", "\"a:x\" is not an address"),
+            ("timeout = 5", "write it like timeout = \"5s\""),
+            ("timeout = 'soon'", "is not a duration"),
+            ("output = 'xml'", "is not an output mode"),
+            ("tls = ''", "write it like tls = \"FILE\""),
+            ("tls-ca = 'a'\ntls = 'b'", "tls-ca conflicts with tls"),
+            ("tls-cert = 'a'", "tls-cert needs tls-key"),
+            ("tls-key = 'a'", "tls-key needs tls-cert"),
+            ("namespace = 'again'", "may appear only once"),
         ] {
-            let bytes = [b"# a comment\nnamespace = ''\n", line].concat();
-            let error = SettingsFile::parse("f.toml".as_ref(), &bytes).unwrap_err();
+            let text = format!("# a comment\nnamespace = ''\n{line}");
+            let error = SettingsFile::parse("f.toml".as_ref(), &text).unwrap_err();
             assert!(error.starts_with("f.toml:3: ") && error.contains(expected), "{error}");
         }
     }

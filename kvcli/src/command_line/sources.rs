@@ -60,7 +60,9 @@ impl fmt::Display for Origin {
         match self {
             Origin::Option(key) => write!(f, "--{key}"),
             Origin::Variable(name) => f.write_str(name),
-            Origin::File { path, line } => write!(f, "{}:{line}", path.display()),
+            Origin::File { path, line } => {
+                write!(f, "{}:{line}", cli::one_line(&path.to_string_lossy()))
+            }
         }
     }
 }

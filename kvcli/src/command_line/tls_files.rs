@@ -162,7 +162,7 @@ impl TlsFiles {
             Failure::Usage(format!("{} {error}", bad.name()))
         })?;
         if let Some(warning) = own.and_then(|(_, key)| tls::exposed_key(key)) {
-            eprintln!("kvcli: warning: {warning}");
+            output::warn(Mode::Plain, &format!("warning: {warning}"));
         }
         Ok(Some(tls))
     }
@@ -170,9 +170,9 @@ impl TlsFiles {
 
 fn read_token(file: &Setting) -> Result<AccessToken, Failure> {
     let token = clerk::read_token(file.path())
-        .map_err(|error| Failure::Usage(format!("{} {}: {error}", file.name(), file.text)))?;
+        .map_err(|error| Failure::Usage(format!("{} {error}", file.name())))?;
     if let Some(warning) = tls::exposed_key(file.path()) {
-        eprintln!("kvcli: warning: {warning}");
+        output::warn(Mode::Plain, &format!("warning: {warning}"));
     }
     Ok(token)
 }

@@ -2,11 +2,10 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read};
+use std::io::{self, ErrorKind, IsTerminal as _};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
 
-use anyhow::Context as _;
 use clerk::internal::{WriteReply, requests};
 use clerk::{ClerkError, Namespace};
 use cli::escape;
@@ -20,12 +19,11 @@ use crate::command_line::settings::Settings;
 use crate::command_line::{Mode, parse_lease, parse_ttl};
 use crate::exit::POSITION_GONE;
 use crate::failure::Failure;
-use crate::input::byte_order_mark;
 use crate::output::{self, Items, document, say};
 
 /// The maximum length of the input, in bytes. JSON may write each byte of a transaction as
 /// `\u0000`.
-const INPUT_LEN_MAX: u64 = 12 << 20;
+const INPUT_LEN_MAX: usize = 12 << 20;
 /// The maximum number of bytes of a key that an error message shows.
 const KEY_SHOWN_MAX: usize = 80;
 
@@ -103,54 +101,45 @@ fn print(WriteReply { written, reads }: &WriteReply, mode: Mode) -> Result<(), F
     })
 }
 
-fn read(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
-    let mut input = Vec::new();
+fn read(file: Option<&Path>) -> Result<String, Failure> {
     let read = match file {
-        Some(file) => {
-            let cannot = || format!("cannot read {}", escape(file.as_os_str().as_bytes()));
-            File::open(file)
-                .and_then(|file| file.take(INPUT_LEN_MAX + 1).read_to_end(&mut input))
-                .with_context(cannot)
-        }
+        Some(file) => File::open(file).and_then(|file| text::read(file, INPUT_LEN_MAX)),
         None => {
-            let stdin = io::stdin().lock();
-            if stdin.is_terminal() && io::stderr().is_terminal() {
+            if io::stdin().is_terminal() && io::stderr().is_terminal() {
                 eprintln!("checks and writes, a line for each, then Ctrl-D:");
             }
-            stdin
-                .take(INPUT_LEN_MAX + 1)
-                .read_to_end(&mut input)
-                .context("cannot read standard input")
+            text::read(io::stdin(), INPUT_LEN_MAX)
         }
     };
-    read.map_err(Failure::Local)?;
-    if input.len() as u64 > INPUT_LEN_MAX {
-        return Err(Failure::Usage(format!(
-            "the transaction has more than {} MiB",
-            INPUT_LEN_MAX >> 20
-        )));
-    }
-    byte_order_mark::skip(&mut input).map_err(Failure::Usage)?;
-    Ok(input)
+    read.map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => {
+            Failure::Usage(format!("the transaction has more than {} MiB", INPUT_LEN_MAX >> 20))
+        }
+        ErrorKind::InvalidData => {
+            Failure::Usage(format!("{error}. For other bytes, use JSON with key_b64 or value_b64"))
+        }
+        _ => {
+            let name =
+                file.map_or("standard input".into(), |file| escape(file.as_os_str().as_bytes()));
+            Failure::Local(anyhow::Error::new(error).context(format!("cannot read {name}")))
+        }
+    })
 }
 
-fn parse(input: &[u8], namespace: &Namespace) -> Result<Parsed, Failure> {
-    if input.trim_ascii_start().starts_with(b"{") {
-        parse_document(input, namespace)
+fn parse(input: &str, namespace: &Namespace) -> Result<Parsed, Failure> {
+    if input.trim_ascii_start().starts_with('{') {
+        parse_document(input.as_bytes(), namespace)
     } else {
         parse_lines(input, namespace).map_err(Failure::Usage)
     }
 }
 
-fn parse_lines(input: &[u8], namespace: &Namespace) -> Result<Parsed, String> {
+fn parse_lines(input: &str, namespace: &Namespace) -> Result<Parsed, String> {
     let mut parsed = Lines::default();
-    for (number, line) in (1..).zip(input.split(|byte| *byte == b'\n')) {
+    for (number, line) in (1..).zip(input.lines()) {
         let at = |why: String| format!("line {number}: {why}");
-        if line.trim_ascii_start().starts_with(b"#") {
-            continue;
-        }
-        let words: Vec<Vec<u8>> = words::split(line)
-            .map_err(|error| at(error.to_string()))?
+        let words: Vec<Vec<u8>> = words::split_script_line(line.as_bytes())
+            .map_err(at)?
             .into_iter()
             .map(OsString::into_vec)
             .collect();
@@ -289,10 +278,9 @@ mod tests {
 
     #[test]
     fn the_line_format_and_json_parse_to_the_same_transaction() {
-        let lines =
-            b"# a comment\n\ncheck a absent\ncheck b exists\ncheck c version 3\ncheck 'd e' value \"x y\"\ncheck f unchanged-since 9\n\
+        let lines = "# a comment\n\ncheck a absent\ncheck b exists\ncheck c version 3\ncheck 'd e' value \"x y\"\ncheck f unchanged-since 9\n\
             put a ''\nappend b more\ndelete c\nincr d\nincr e -2\nput f x ttl 3s\nput g y lease 7\n";
-        let document = br#"{"checks": [{"key": "a", "absent": true}, {"key": "b", "exists": true}, {"key": "c", "version": 3},
+        let document = r#"{"checks": [{"key": "a", "absent": true}, {"key": "b", "exists": true}, {"key": "c", "version": 3},
             {"key_b64": "ZCBl", "value": "x y"}, {"key": "f", "unchanged_since": 9}],
             "writes": [{"op": "put", "key": "a", "value": ""}, {"op": "append", "key": "b", "value_b64": "bW9yZQ=="}, {"op": "delete", "key": "c"},
             {"op": "incr", "key": "d"}, {"op": "incr", "key": "e", "amount": -2},
@@ -316,7 +304,7 @@ mod tests {
         let page = include_str!("../../../docs/reference/commands.md");
         let section = ::tests::page::section(page, "Several keys at once");
         let example = ::tests::page::blocks(section)[0].text;
-        let parsed = parse(example.as_bytes(), &Namespace::default()).expect("it works");
+        let parsed = parse(example, &Namespace::default()).expect("it works");
         assert_eq!((parsed.checks.len(), parsed.writes.len()), (1, 3));
     }
 
@@ -358,7 +346,7 @@ mod tests {
                 "writes[0]: only put has a lease",
             ),
         ] {
-            let said = parse(input.as_bytes(), &Namespace::default()).expect_err(input).text();
+            let said = parse(input, &Namespace::default()).expect_err(input).text();
             assert!(said.contains(why), "{input}: {said}");
         }
     }

@@ -200,7 +200,7 @@ fn new_token(
     }
     match &written {
         Some(written) if is_unknown => {
-            let kept = written.path().display();
+            let kept = quote(written.path().as_os_str().as_bytes());
             eprintln!(
                 "kvcli: the new token is kept in {kept}. See whether it is valid: kvcli \
                  --token-file {kept} user whoami"

@@ -31,14 +31,7 @@ fn the_shell_runs_each_line_as_a_command_with_posix_quoting() {
 fn a_byte_order_mark_is_not_part_of_the_first_command() {
     let node = Fake::new(Behaviour::Serves);
     let ran = run_reading(&[&node], b"\xef\xbb\xbfput k v\n", ["shell"]).expect(0);
-    assert!(
-        ran.stderr.starts_with("skipped a byte order mark")
-            && node.value(b"k") == Some(b"v".to_vec()),
-        "{ran:?}"
-    );
-    assert!(
-        run_reading(&[&node], b"\xff\xfep\0u\0", ["shell"]).expect(2).stderr.contains("UTF-16")
-    );
+    assert_eq!((ran.stderr.as_str(), node.value(b"k")), ("", Some(b"v".to_vec())));
 }
 
 #[test]

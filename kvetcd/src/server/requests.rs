@@ -2,6 +2,7 @@
 //! checked before every step that can make it larger.
 
 use std::any::TypeId;
+use std::borrow::Cow;
 use std::io::Read as _;
 use std::sync::Arc;
 
@@ -164,8 +165,12 @@ fn decode<Q: Request>(bytes: &[u8]) -> Result<Q> {
     Q::decode(bytes).map_err(malformed)
 }
 
-fn parse<Q: Request>(text: &[u8]) -> Result<Q> {
-    let value = serde_json::from_slice(text);
+fn parse<Q: Request>(bytes: &[u8]) -> Result<Q> {
+    // Text that had to be converted is UTF-16, in which `Splitter` cannot count the values.
+    let Ok(Cow::Borrowed(text)) = text::decode(bytes) else {
+        return Err(Error::invalid("bad JSON: it is in another encoding than UTF-8"));
+    };
+    let value = serde_json::from_str(text);
     let value = value.map_err(|error| Error::invalid(format!("bad JSON: {error}")))?;
     Q::read(&value, &[]).map_err(Error::invalid)
 }
@@ -222,7 +227,7 @@ mod tests {
     use flate2::Compression;
     use flate2::read::GzEncoder;
 
-    use super::{Arc, Error, Mutex, TXN_ITEMS_MAX, check_txn_items, decompress};
+    use super::{Arc, Error, Mutex, TXN_ITEMS_MAX, check_txn_items, decompress, parse};
     use crate::messages::{Compare, RequestOp, TxnRequest};
 
     #[tokio::test]
@@ -262,5 +267,11 @@ mod tests {
         };
         assert_eq!(check(TXN_ITEMS_MAX), Ok(()));
         assert_eq!(check(2 * TXN_ITEMS_MAX), Err(Error::TooManyOps));
+    }
+
+    #[test]
+    fn json_may_have_a_byte_order_mark_but_may_not_be_utf_16() {
+        assert_eq!(parse::<TxnRequest>(b"\xef\xbb\xbf{}"), Ok(TxnRequest::default()));
+        assert!(parse::<TxnRequest>(b"\xfe\xff\0{\0}").is_err());
     }
 }

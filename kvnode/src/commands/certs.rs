@@ -178,7 +178,7 @@ fn create(args: &CertsArgs, file: &str, subject: &Subject) -> Result<String, Fai
 /// Reads the private key of the CA in `dir`.
 fn ca_key(dir: &Path) -> Result<KeyPair, Failure> {
     let path = dir.join("ca.key");
-    match std::fs::read_to_string(&path) {
+    match text::read_file(&path) {
         Ok(pem) => parse_key(&path, &pem),
         Err(error) if error.kind() == ErrorKind::NotFound => Err(missing_key(dir)),
         Err(error) => {
@@ -215,7 +215,7 @@ fn sign(
     params.use_authority_key_identifier_extension = true;
     set_validity(&mut params, VALID);
     let ca_path = dir.join("ca.crt");
-    let cas = std::fs::read_to_string(&ca_path)
+    let cas = text::read_file(&ca_path)
         .or_exit(Exit::Io, || format!("cannot read {}", ca_path.display()))?;
     let signed = issue(&params, key, &ca_path, ca_key)?;
     issued::keep(dir, file, &signed)?;
@@ -317,7 +317,7 @@ fn key(path: &Path) -> Result<(KeyPair, bool), Failure> {
     match NewFile::write_if_missing(path, new.serialize_pem().as_bytes()) {
         Ok(()) => Ok((new, true)),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let pem = std::fs::read_to_string(path)
+            let pem = text::read_file(path)
                 .or_exit(Exit::Io, || format!("cannot read {}", path.display()))?;
             Ok((parse_key(path, &pem)?, false))
         }

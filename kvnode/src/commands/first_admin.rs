@@ -39,14 +39,15 @@ fn read_or_make(file: &Path) -> Result<AccessToken, Failure> {
     match NewFile::write_if_missing(file, format!("{new}\n").as_bytes()) {
         Ok(()) => Ok(AccessToken(new)),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            let text = std::fs::read_to_string(file)
-                .or_exit(Exit::Io, || format!("{shown}: cannot read it"))?;
-            let token = text.trim_end();
-            match token.len() {
-                TOKEN_LEN_MIN..=TOKEN_LEN_MAX if !token.contains(char::is_whitespace) => {
-                    Ok(AccessToken(token.to_owned()))
-                }
-                _ => Err(Exit::Config.with_message(format!(
+            let text =
+                text::read_file(file).or_exit(Exit::Io, || format!("{shown}: cannot read it"))?;
+            match AccessToken::parse(&text).filter(|token| token.0.len() >= TOKEN_LEN_MIN) {
+                Some(token) if cli::one_line(&token.0) == token.0 => Ok(token),
+                Some(_) => Err(Exit::Config.with_message(format!(
+                    "{shown}: the token has an invisible character, such as a second byte order \
+                     mark. Name a new file to have a token generated"
+                ))),
+                None => Err(Exit::Config.with_message(format!(
                     "{shown}: it holds no token, which is one word of {TOKEN_LEN_MIN} to \
                      {TOKEN_LEN_MAX} characters. Name a new file to have a token generated"
                 ))),
@@ -108,5 +109,22 @@ mod tests {
             );
         }
         assert_eq!(read(dir.path()).unwrap(), None);
+    }
+
+    #[test]
+    fn the_admin_gets_the_same_token_from_every_saved_form_of_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        let token = "0123456789abcdef".repeat(2);
+        for (form, bytes) in test_support::saved::forms(&format!("{token}\n")) {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(
+                keep(dir.path(), &file).unwrap(),
+                AccessToken(token.clone()).hash(),
+                "{form}"
+            );
+        }
+        std::fs::write(&file, format!("{token}\u{200b}")).unwrap();
+        assert!(keep(dir.path(), &file).unwrap_err().to_string().contains("invisible character"));
     }
 }

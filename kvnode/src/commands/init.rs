@@ -263,8 +263,8 @@ fn compare(dir: &Path, present: &Identity, wanted: &Identity) -> Result<(), Fail
         return Ok(());
     }
     Err(Exit::Config.with_message(format!(
-        "{} is already initialised with other arguments; nothing was changed:\n  {}\nRun it as it \
-         is, or choose another --data-dir",
+        "{} is already initialised with other arguments; nothing was changed:\n  {}\n  Run it as \
+         it is, or choose another --data-dir",
         dir.display(),
         differences.join("\n  ")
     )))

@@ -21,8 +21,8 @@ const LEARN_MAX: Duration = Duration::from_secs(1);
 
 /// The advice that is appended when a member refuses a join for a reason that may only mean that it
 /// has not yet applied the latest membership change.
-const IT_MAY_LAG: &str =
-    "\nIf you have already done that, this member may be behind: give --join the leader's address";
+const IT_MAY_LAG: &str = "\n  If you have already done that, this member may be behind: \
+                          give --join the leader's address";
 
 /// Asks the members at these addresses until one gives an invitation: the cluster id, node id and
 /// member list with which the node `name` joins. With TLS the certificate of each member must

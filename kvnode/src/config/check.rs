@@ -166,7 +166,7 @@ fn check_certificate(tuning: &Tuning, name: Option<String>) -> Result<(), Failur
     let (node, warnings) = tls::Node::load(&files, name.as_deref())
         .map_err(|error| Exit::Config.with_message(error))?;
     if node.valid_until_s.is_none() {
-        return Err(Exit::Config.with_message(warnings.join("\n")));
+        return Err(Exit::Config.with_message(warnings.join("\n  ")));
     }
     for warning in &warnings {
         say(format_args!("warning: {warning}"));

@@ -49,8 +49,8 @@ impl ConfigFile {
             .strip_prefix(b"-")
             .map(|name| PathBuf::from(OsString::from_vec(name.to_vec())));
         let path = optional.as_deref().unwrap_or(name);
-        match std::fs::read(path) {
-            Ok(bytes) => match parse(path, &bytes) {
+        match text::read_file(path) {
+            Ok(text) => match parse(path, &text) {
                 Ok(settings) => Ok(ConfigFile { path: Some(path.to_owned()), settings }),
                 Err(errors) => Err(Exit::Config.with_message(errors)),
             },
@@ -128,11 +128,11 @@ pub(crate) fn assignment(flag: &Arg, values: Vec<String>) -> String {
     if is_list { format!("{key} = [{values}]") } else { format!("{key} = {values}") }
 }
 
-/// Parses `bytes`, the content of the configuration file at `path`, into its settings by name.
+/// Parses `text`, the content of the configuration file at `path`, into its settings by name.
 /// Fails with a message that lists all errors, and where in the file they are.
-fn parse(path: &Path, bytes: &[u8]) -> Result<BTreeMap<String, Setting>, String> {
+fn parse(path: &Path, text: &str) -> Result<BTreeMap<String, Setting>, String> {
     let flags = settings();
-    settings_file::parse(path, bytes, |key, value, source| values(&flags, key, value, source))
+    settings_file::parse(path, text, |key, value, source| values(&flags, key, value, source))
 }
 
 /// Validates the TOML value of `key`, and converts it to the arguments of the corresponding flag.
@@ -262,7 +262,7 @@ mod tests {
             "UPDATE_GOLDENFILES=1 cargo test -p kvnode packaged"
         );
 
-        let parsed = parse(Path::new(path), defaults.as_bytes()).unwrap();
+        let parsed = parse(Path::new(path), &defaults).unwrap();
         assert!(parsed.len() > 5, "{defaults}");
         for flag in settings() {
             let values = parsed

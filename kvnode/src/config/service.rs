@@ -46,6 +46,9 @@ pub(crate) fn enter(flags: &ArgMatches, file: &ConfigFile) -> Result<(), Failure
     match service.variables() {
         Ok(variables) => _ = command.envs(variables),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            return Err(error).or_exit(Exit::Config, || service.environment_file());
+        }
         Err(error) => warn(format_args!("{} is not checked: {error}", service.environment_file())),
     }
     Err(command.env(ENTERED, "1").exec()).or_exit(Exit::Io, || "cannot run this program again")

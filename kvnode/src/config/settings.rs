@@ -19,7 +19,7 @@ pub(crate) fn show(flags: &ArgMatches, file: &ConfigFile) {
         } else {
             assignment(&flag, values)
         };
-        say(format_args!("{line:<40} # {}", origin(&flag, flags, file)));
+        say(cli::one_line(&format!("{} # {}", cli::pad(&line, 40), origin(&flag, flags, file))));
     }
 }
 

@@ -16,6 +16,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _}
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
+use cli::{one_line, printable_message};
 use nix::libc::{O_NOCTTY, O_NONBLOCK};
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use parking_lot::{Mutex, MutexGuard};
@@ -110,7 +111,7 @@ pub(crate) fn finish_with(error: &str) {
         lines.add(Level::ERROR, error);
     } else {
         let priority = lines.priority(Level::ERROR);
-        for line in format!("kvnode: {error}").lines() {
+        for line in printable_message(&format!("kvnode: {error}")).lines() {
             lines.bytes.extend_from_slice(format!("{priority}{line}\n").as_bytes());
         }
     }
@@ -268,16 +269,6 @@ fn priority(level: Level) -> u8 {
         Level::INFO => 6,
         _ => 7,
     }
-}
-
-/// Escapes control characters, so that text from clients or peers can neither forge a log line nor
-/// control the terminal.
-fn one_line(message: &str) -> String {
-    let mut line = String::with_capacity(message.len());
-    for c in message.chars() {
-        if c.is_control() { line.extend(c.escape_default()) } else { line.push(c) }
-    }
-    line
 }
 
 /// Reopens stderr in non-blocking mode if it is a pipe or a terminal.

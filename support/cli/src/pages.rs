@@ -7,6 +7,9 @@ use std::process::ExitCode;
 use clap::{Arg, Command, value_parser};
 use clap_complete::{Generator as _, Shell};
 
+use crate::escape::one_line;
+use crate::usage::printable_usage;
+
 /// Each shell, and where it looks for completions below a `share` directory.
 const SHELLS: [(Shell, &str); 3] = [
     (Shell::Bash, "bash-completion/completions"),
@@ -36,14 +39,14 @@ pub(crate) fn write_pages_if_asked(
     let matches = match Command::new(&name).disable_help_flag(true).arg(option).try_get_matches() {
         Ok(matches) => matches,
         Err(error) => {
-            let _ = error.print();
+            let _ = printable_usage(error).print();
             return Some(usage_code.into());
         }
     };
     let share: &PathBuf = matches.get_one("DIR").expect("it is the first argument");
     if let Err(error) = write_pages(program, share) {
-        let _ =
-            writeln!(io::stderr(), "{name}: cannot write pages to {}: {error}", share.display());
+        let message = format!("{name}: cannot write pages to {}: {error}", share.display());
+        let _ = writeln!(io::stderr(), "{}", one_line(&message));
         return Some(IO_ERROR.into());
     }
     Some(ExitCode::SUCCESS)

@@ -7,6 +7,7 @@ use clap::{Command, Parser};
 
 use crate::failure::{CLOSED_PIPE, Failure};
 use crate::pages::write_pages_if_asked;
+use crate::usage::printable_usage;
 use crate::variables::unknown_option_variables;
 
 /// The exit code after a panic: `EX_SOFTWARE` of sysexits.h.
@@ -30,7 +31,7 @@ impl Program {
     pub fn run(&self, command: impl FnOnce() -> u8) -> ExitCode {
         let report = self.report;
         std::panic::set_hook(Box::new(move |panic| {
-            report(&format!("this is a bug: {panic}"));
+            report(&format!("this is a bug: {panic}").replace('\n', "\n  "));
             std::process::exit(INTERNAL_ERROR);
         }));
         write_pages_if_asked(self.definition, self.usage_code).unwrap_or_else(|| command().into())
@@ -50,7 +51,7 @@ impl Program {
             }
             match Args::try_parse() {
                 Ok(args) => command(args).unwrap_or_else(|failure| self.fail(failure)),
-                Err(error) => self.print_usage(&error),
+                Err(error) => self.print_usage(error),
             }
         })
     }
@@ -66,7 +67,8 @@ impl Program {
     }
 
     /// Prints the help, the version or the fault in the command line, and returns the exit code.
-    pub fn print_usage(&self, error: &clap::Error) -> u8 {
+    pub fn print_usage(&self, error: clap::Error) -> u8 {
+        let error = printable_usage(error);
         let _ = error.print(); // a closed output is no error
         if error.use_stderr() { self.usage_code } else { 0 }
     }

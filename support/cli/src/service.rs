@@ -1,7 +1,8 @@
 //! The paths and commands of a node that runs as the systemd service `kvnode@NAME`.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 const UNIT: &str = "/usr/lib/systemd/system/kvnode@.service";
@@ -43,9 +44,10 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// If that file is missing or cannot be read.
+    /// If that file is missing or cannot be read, and `InvalidData` if systemd would misread it.
     pub fn variables(&self) -> io::Result<Vec<(String, String)>> {
-        std::fs::read_to_string(self.environment_file()).map(|text| parse_variables(&text))
+        let file = File::open(self.environment_file())?;
+        checked_variables(&text::read_bytes(file, text::FILE_LEN_MAX)?)
     }
 
     pub fn data_dir(&self) -> String {
@@ -84,6 +86,21 @@ impl Service {
             ["kvnode", "config", _] => format!("{step} --config {file}"),
             _ => step.replace(" DIR", &dir),
         }
+    }
+}
+
+/// Returns the variables of an environment file. It is systemd that gives them to the node, and
+/// systemd decodes nothing. So the file is refused if its bytes mean other variables than its text.
+fn checked_variables(bytes: &[u8]) -> io::Result<Vec<(String, String)>> {
+    let found = parse_variables(&String::from_utf8_lossy(bytes));
+    match text::decode(bytes) {
+        Ok(text) if parse_variables(&text.replace("\r\n", "\n")) != found => Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "systemd does not understand a byte order mark, UTF-16, or CRLF after a backslash: \
+             save the file as UTF-8 without a mark, and with LF",
+        )),
+        Ok(_) => Ok(found),
+        Err(error) => Err(io::Error::new(ErrorKind::InvalidData, error)),
     }
 }
 
@@ -126,6 +143,18 @@ mod tests {
             ("a: kvcli wait --all", "a: kvcli wait --all"),
         ] {
             assert_eq!(Service("n1".into()).advice(step), expected);
+        }
+    }
+
+    #[test]
+    fn an_environment_file_is_refused_only_if_systemd_would_misread_it() {
+        for same in ["KVNODE_A=1\r\n\r\n", " KVNODE_A=1 ", "\u{feff}# comment\nKVNODE_A=1"] {
+            let found = checked_variables(same.as_bytes()).unwrap();
+            assert_eq!(found, [("KVNODE_A".to_owned(), "1".to_owned())], "{same:?}");
+        }
+        for misread in ["\u{feff}KVNODE_A=1\n", "KVNODE_A=1,\\\r\n2\r\n"] {
+            let error = checked_variables(misread.as_bytes()).unwrap_err();
+            assert!(error.to_string().contains("byte order mark"), "{misread:?}");
         }
     }
 }

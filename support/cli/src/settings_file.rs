@@ -6,8 +6,14 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
+use crate::escape::one_line;
+
 /// The path of `kvcli`'s system-wide settings file.
 const SYSTEM_FILE: &str = "/etc/kvcli.toml";
+
+/// The maximum number of mistakes that are reported, so that a large file of another kind is
+/// refused quickly.
+const MISTAKES_MAX: usize = 20;
 
 /// The value of a setting in a file, with the number of its line.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,21 +50,20 @@ pub fn kvcli_has_any() -> bool {
     named_for_kvcli().map_or_else(|| !usual_for_kvcli().is_empty(), |path| path != *"/dev/null")
 }
 
-/// Parses `bytes`, the content of the TOML file `path`, into settings by name. `convert` validates
+/// Parses `text`, the content of the TOML file `path`, into settings by name. `convert` validates
 /// and converts one setting, given its name, its parsed value, and the value's source text.
 ///
 /// # Errors
 ///
-/// Fails with a line `FILE:LINE: MISTAKE` for each mistake, in the order of the file.
+/// Fails with a line `FILE:LINE: MISTAKE` for each of the first mistakes, in the order of the file.
 pub fn parse<T>(
     path: &Path,
-    bytes: &[u8],
+    text: &str,
     convert: impl Fn(&str, &DeValue<'_>, &str) -> Result<T, String>,
 ) -> Result<BTreeMap<String, Entry<T>>, String> {
-    let line_at = |offset| bytes[..offset].iter().filter(|byte| **byte == b'\n').count() + 1;
-    let located = |line: usize, mistake: &str| format!("{}:{line}: {mistake}", path.display());
-    let text = str::from_utf8(bytes)
-        .map_err(|error| located(line_at(error.valid_up_to()), "this is not text in UTF-8"))?;
+    let line_at = |offset| text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+    let located =
+        |line: usize, mistake: &str| one_line(&format!("{}:{line}: {mistake}", path.display()));
     let table = DeTable::parse(text).map_err(|error| {
         let line = line_at(error.span().unwrap_or_default().start);
         let mistake = match unquoted(text.lines().nth(line - 1).unwrap_or_default()) {
@@ -78,16 +83,19 @@ pub fn parse<T>(
     })?;
     let mut settings = BTreeMap::new();
     let mut mistakes = Vec::new();
-    for (key, at, value) in entries("", table.get_ref(), text) {
+    let mut entries = entries("", table.get_ref(), text);
+    entries.sort_by_key(|(_, at, _)| at.start);
+    for (key, at, value) in entries {
         let line = line_at(at.start);
         match convert(&key, value, &text[at]) {
             Ok(value) => drop(settings.insert(key, Entry { line, value })),
-            Err(mistake) => mistakes.push((line, mistake)),
+            Err(mistake) => mistakes.push(located(line, &mistake)),
+        }
+        if mistakes.len() == MISTAKES_MAX {
+            break;
         }
     }
-    mistakes.sort();
-    let lines: Vec<String> = mistakes.iter().map(|(line, text)| located(*line, text)).collect();
-    if lines.is_empty() { Ok(settings) } else { Err(lines.join("\n")) }
+    if mistakes.is_empty() { Ok(settings) } else { Err(mistakes.join("\n  ")) }
 }
 
 /// Flattens a TOML table into its keys, each with the byte range of its value and the value. Keys

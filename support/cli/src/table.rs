@@ -3,6 +3,17 @@
 use std::io::Write as _;
 
 use tabwriter::TabWriter;
+use unicode_width::UnicodeWidthStr as _;
+
+/// Returns the number of columns that `text` takes on a terminal.
+pub fn width(text: &str) -> usize {
+    text.width()
+}
+
+/// Appends spaces to `text` until it takes `width` columns on a terminal.
+pub fn pad(text: &str, width: usize) -> String {
+    text.to_owned() + &" ".repeat(width.saturating_sub(text.width()))
+}
 
 /// Formats `rows` as aligned text, with one line per row. Columns are as wide as their widest cell,
 /// with two blanks between them and none at the end of a line.
@@ -32,5 +43,11 @@ mod tests {
             table(&[["node", "pid", "role"], ["n1", "12345", "leader"], ["é", "1", ""]]),
             "node  pid    role\nn1    12345  leader\né     1\n"
         );
+    }
+
+    #[test]
+    fn columns_are_aligned_by_their_width_on_a_terminal() {
+        assert_eq!(table(&[["設定", "1"], ["e\u{301}", "2"]]), "設定  1\ne\u{301}     2\n");
+        assert_eq!([pad("設定", 5), pad("e\u{301}", 2)], ["設定 ", "e\u{301} "]);
     }
 }

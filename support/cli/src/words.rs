@@ -10,6 +10,8 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use crate::escape::is_unprintable;
+
 /// The error for a line that ends within quotes, with the missing quote character.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("no closing {0}")]
@@ -25,6 +27,24 @@ pub fn split(line: &[u8]) -> Result<Vec<OsString>, Unclosed> {
         Some(quote) => Err(Unclosed(quote.into())),
         None => Ok(words.into_iter().map(|(_, word)| OsString::from_vec(word)).collect()),
     }
+}
+
+/// Splits a line of a script as [`split`] does. A comment has no words.
+///
+/// # Errors
+/// If a quote is not closed, or if a carriage return outside quotes joins two lines.
+pub fn split_script_line(line: &[u8]) -> Result<Vec<OsString>, String> {
+    let words = match line.trim_ascii_start() {
+        [b'#', ..] => Vec::new(),
+        _ => split(line).map_err(|unclosed| unclosed.to_string())?,
+    };
+    let returns = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\r').count();
+    if returns(line.trim_ascii()) > words.iter().map(|word| returns(word.as_bytes())).sum() {
+        return Err(
+            "a line ends with a carriage return alone: save the file with LF or CRLF".into()
+        );
+    }
+    Ok(words)
 }
 
 /// The words of a line that is still being typed.
@@ -88,7 +108,7 @@ pub fn quote(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-./:,=@%+".contains(byte);
     match str::from_utf8(bytes) {
         Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.into(),
-        Ok(text) if !text.chars().any(char::is_control) => {
+        Ok(text) if !text.chars().any(is_unprintable) => {
             format!("'{}'", text.replace('\'', r"'\''"))
         }
         _ => {
@@ -101,8 +121,7 @@ pub fn quote(bytes: &[u8]) -> String {
                         '\t' => quoted += r"\t",
                         // Three octal digits: after `\x1` a hexadecimal digit of the text would be
                         // taken as part of the number.
-                        c if c.is_ascii_control() => octal(&mut quoted, c as u8),
-                        c if c.is_control() => {
+                        c if is_unprintable(c) => {
                             for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                                 octal(&mut quoted, byte);
                             }
@@ -223,5 +242,10 @@ mod tests {
             prop_assume!(output.is_ok()); // no bash here
             prop_assert_eq!(output.unwrap().stdout, bytes);
         }
+    }
+
+    #[test]
+    fn a_quoted_word_shows_its_invisible_characters() {
+        assert_eq!(quote("é\u{202e}".as_bytes()), r"$'é\342\200\256'");
     }
 }

@@ -52,7 +52,8 @@ impl TxnRequest {
     ///
     /// Fails if the document is malformed or empty, or exceeds a limit.
     pub fn parse(input: &[u8], namespace: &[u8]) -> Result<TxnRequest, TxnError> {
-        let Document { checks, writes, otherwise } = serde_json::from_slice(input)?;
+        let input = text::decode(input).map_err(|error| TxnError::Malformed(error.to_string()))?;
+        let Document { checks, writes, otherwise } = serde_json::from_str(&input)?;
         if checks.0.is_empty() && writes.0.is_empty() {
             return Err("the transaction is empty: it has neither checks nor writes".into());
         }

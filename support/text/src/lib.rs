@@ -53,13 +53,23 @@ pub fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
 /// `FileTooLarge` as soon as more than `len_max` bytes have been read, and `InvalidData` if they
 /// are not text.
 pub fn read(input: impl Read, len_max: usize) -> io::Result<String> {
+    let bytes = read_bytes(input, len_max)?;
+    let text = decode(&bytes).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+    Ok(text.into_owned())
+}
+
+/// Reads all of `input`, without decoding it.
+///
+/// # Errors
+///
+/// `FileTooLarge` as soon as more than `len_max` bytes have been read.
+pub fn read_bytes(input: impl Read, len_max: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if input.take(len_max as u64 + 1).read_to_end(&mut bytes)? > len_max {
         let why = format!("it is larger than the limit of {len_max} bytes");
         return Err(io::Error::new(ErrorKind::FileTooLarge, why));
     }
-    let text = decode(&bytes).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-    Ok(text.into_owned())
+    Ok(bytes)
 }
 
 /// Returns a reader of `input` as UTF-8, for input that may not fit in memory. Bytes that are not

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -47,17 +48,30 @@ impl FileError {
 }
 
 fn read<T: PemObject>(path: &Path) -> Result<Vec<T>, FileError> {
-    let bytes = std::fs::read(path).map_err(|error| {
-        FileError::new(path, format!("{error}. Check its path and its permissions"))
-    })?;
-    let text = String::from_utf8_lossy(&bytes);
+    // The comments between the sections may be in any encoding.
+    let bytes = File::open(path)
+        .and_then(|file| text::read_bytes(text::stream(file), text::FILE_LEN_MAX))
+        .map_err(|error| {
+            FileError::new(path, format!("{error}. Check its path and its permissions"))
+        })?;
+    let text = normalised(&String::from_utf8_lossy(&bytes));
     if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
         return Err(FileError::new(
             path,
             "its key is encrypted with a passphrase. Remove that: openssl pkey -in FILE -out NEW",
         ));
     }
-    T::pem_slice_iter(&bytes).collect::<Result<_, _>>().map_err(|_| FileError::damaged(path))
+    T::pem_slice_iter(text.as_bytes())
+        .collect::<Result<_, _>>()
+        .map_err(|_| FileError::damaged(path))
+}
+
+/// Puts the delimiter of each section at the start of a line. The parser silently skips any other
+/// section, such as one that is indented, or one that `cat` has appended with its byte order mark
+/// or to a file without a final line feed.
+fn normalised(pem: &str) -> String {
+    let pem = pem.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
+    pem.lines().flat_map(|line| [line.trim(), "\n"]).collect()
 }
 
 /// Reads all certificates in a PEM file.

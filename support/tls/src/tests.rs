@@ -613,3 +613,20 @@ fn a_self_signed_server_is_accepted_only_if_it_is_trusted_valid_and_has_the_dial
         assert!(!foreign_client_accepts(&bad.cert, "n1", &bad), "{purposes:?} {days:?}");
     }
 }
+
+#[test]
+fn every_certificate_of_a_bundle_is_read_however_its_parts_were_saved() {
+    let [first, second] = [Ca::new(), Ca::new()];
+    let expected = [&first, &second].map(|ca| crate::certificates(&ca.file()).unwrap()).concat();
+    let [one, other] = [&first, &second].map(|ca| std::fs::read_to_string(ca.file()).unwrap());
+    let joined = [
+        ("two marks", format!("\u{feff}{one}\u{feff}{other}").into_bytes()),
+        ("no line feed between", format!("{}{other}", one.trim_end()).into_bytes()),
+        ("a comment in Latin-1", [b"# M\xfcnchen\n", one.as_bytes(), other.as_bytes()].concat()),
+        ("one commented out", format!("{one}#{one}{other}").into_bytes()),
+    ];
+    for (form, bytes) in test_support::saved::forms(&(one + &other)).into_iter().chain(joined) {
+        std::fs::write(first.file(), bytes).unwrap();
+        assert_eq!(crate::certificates(&first.file()).as_ref(), Ok(&expected), "{form}");
+    }
+}

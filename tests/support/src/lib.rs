@@ -3,3 +3,4 @@
 
 pub mod effort; // how many seeds and rounds a test runs
 pub mod host; // what tests need from the machine
+pub mod saved; // the forms in which a text is saved

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use crate::client::reasons::RejectedReason;
 use crate::codec::{DecodeError, Field, Many, Name, Reader, Secret};
 use crate::command::key::{prefix_end, prefixes_of};
-use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX};
+use crate::limits::{KEY_LEN_MAX, NAME_LEN_MAX, TOKEN_LEN_MAX};
 
 /// The secret with which a user logs in. It is sent only in the first message of a connection; the
 /// cluster keeps its hash.
@@ -20,6 +20,14 @@ pub struct AccessToken(pub String);
 pub struct TokenHash(pub [u8; 32]);
 
 impl AccessToken {
+    /// Returns the token in the text of a token file, or `None` unless that text is one word.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Option<AccessToken> {
+        let word = text.trim();
+        let is_word = !word.contains(|c: char| c.is_whitespace() || c.is_control());
+        (is_word && (1..=TOKEN_LEN_MAX).contains(&word.len())).then(|| AccessToken(word.to_owned()))
+    }
+
     /// Returns the token's SHA-256, which the cluster stores instead of the token.
     #[doc(hidden)]
     pub fn hash(&self) -> TokenHash {

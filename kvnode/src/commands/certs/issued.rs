@@ -26,7 +26,7 @@ pub(super) fn keep(dir: &Path, file: &str, new: &rcgen::Certificate) -> Result<(
     };
     let old = dir.join(format!("{file}.crt"));
     // A damaged file must not keep us from replacing it.
-    if let (Ok(chain), Ok(pem)) = (tls::certificates(&old), std::fs::read_to_string(&old)) {
+    if let (Ok(chain), Ok(pem)) = (tls::certificates(&old), text::read_file(&old)) {
         save(&chain[0], &pem)?;
     }
     save(new.der(), &new.pem())

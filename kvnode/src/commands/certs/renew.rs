@@ -50,7 +50,7 @@ pub(super) fn renew(dir: &Path, names: &[String], within: Option<Duration>) -> R
         }
     }
     if !errors.is_empty() {
-        return Err(Exit::Config.with_message(errors.join("\n")));
+        return Err(Exit::Config.with_message(errors.join("\n  ")));
     }
     if !has_renewed {
         say("no certificate is due; nothing was changed");
@@ -109,7 +109,7 @@ fn plan(
     }
     revoked::check_lists_are_kept(dir, file)?;
     let path = dir.join(format!("{file}.key"));
-    let pem = std::fs::read_to_string(&path)
+    let pem = text::read_file(&path)
         .or_exit(Exit::Config, || format!("cannot read {}", path.display()))?;
     let key = parse_key(&path, &pem)?;
     if key.subject_public_key_info() != old.public_key() {

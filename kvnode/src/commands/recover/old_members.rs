@@ -37,9 +37,10 @@ pub(super) fn require_lost_majority(survivor: &Survivor) -> Result<(), Failure> 
     if silent_voters < running_voters {
         return Err(Exit::InUse.with_message(format!(
             "a majority of the old cluster still answers: {names}. A second cluster would grant \
-             the same locks, and accept other writes, so none was made.\nIf the old cluster \
+             the same locks, and accept other writes, so none was made.\n  If the old cluster \
              serves, start this node again or replace it: see `kvcli status`. If not, stop those \
-             nodes first.\nTo make a cluster beside it from a copy of a directory, add --rehearsal"
+             nodes first.\n  To make a cluster beside it from a copy of a directory, add \
+             --rehearsal"
         )));
     }
     if !running.is_empty() {

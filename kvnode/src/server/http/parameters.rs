@@ -33,7 +33,7 @@ pub(super) fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
 }
 
 pub(super) fn bad(why: &str) -> Response<'static> {
-    Response::text("400 Bad Request", why)
+    Response::text("400 Bad Request", &cli::one_line(why))
 }
 
 /// Parses the boolean parameter `name`. It is true if given without a value, and false if absent.
@@ -46,8 +46,8 @@ pub(super) fn flag(name: &str, value: Parameter) -> Result<bool, Response<'stati
 }
 
 pub(super) fn duration(name: &str, value: &[u8]) -> Result<Duration, Response<'static>> {
-    let parsed = cli::parse_duration(&String::from_utf8_lossy(value)).ok();
-    parsed.ok_or_else(|| bad(&format!("{name} is a time with a unit, such as 30s")))
+    let parsed = cli::parse_duration(&String::from_utf8_lossy(value));
+    parsed.map_err(|error| bad(&format!("{name}: {error}")))
 }
 
 /// Parses a log position. Returns `None` if it is not a number, or is too high to be encoded in a

@@ -268,7 +268,7 @@ fn an_invalid_write_gets_an_error_that_says_what_is_wrong_and_is_not_executed() 
         ("DELETE /kv/?all=", "", "", 400, "?all"),
         ("DELETE /kv/?prefix=a&all=true", "", "", 400, "?all"),
         ("DELETE /kv/?prefix=a", "If-Match: \"1\"\r\n", "", 400, "POST /txn"),
-        ("POST /leases", "", "", 400, "ttl is a time"),
+        ("POST /leases", "", "", 400, "ttl: expected a number with a unit"),
         ("POST /leases?ttl=1ms", "", "", 400, "100ms"),
         ("POST /leases/0", "", "", 400, "positive"),
         ("POST /locks/a", "", "", 400, "?ttl="),
@@ -339,5 +339,34 @@ fn the_served_openapi_file_lists_exactly_the_methods_that_each_path_allows() {
             let is_described = operations.contains(&format!("\n    {method}:"));
             assert_eq!(is_described, allowed.contains(method), "{method} /{path}");
         }
+    }
+}
+
+#[test]
+fn a_transaction_over_http_may_be_in_any_saved_form() {
+    let mut host = Host::start();
+    let text = "{\"writes\": [\n{\"op\": \"put\", \"key\": \"k\", \"value\": \"v\"}]}\n";
+    for (form, body) in test_support::saved::forms(text) {
+        let head = format!("POST /txn HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
+        let answer = host.say_exactly(&[head.as_bytes(), &body].concat());
+        assert_eq!(&answer[9..12], "200", "{form}: {answer}");
+    }
+    let refused = host.txn(json!({"a\nb\x1b": 1})).expect(400);
+    assert!(refused.body.contains(r"a\nb\x1b"), "{refused:?}");
+}
+
+#[test]
+fn a_time_in_a_url_means_what_it_says_or_is_refused() {
+    let mut host = Host::start();
+    host.ask("PUT /kv/k?ttl=1H").expect(204);
+    for at in ["2020-01-31t14:30:00z", "2020-01-31T14:30+02:00", "2020-01-31+14:30%2B0200", "1D"] {
+        host.ask(&format!("GET /kv/k?at={at}")).expect(404);
+    }
+    for (line, why) in [
+        ("PUT /kv/k?ttl=5M", "ttl: M could be minutes or months"),
+        ("GET /kv/k?at=2020-01-31+14:30", "write 2020-01-31T14:30:00Z"),
+    ] {
+        let refused = host.ask(line).expect(400);
+        assert!(refused.body.contains(why), "{refused:?}");
     }
 }

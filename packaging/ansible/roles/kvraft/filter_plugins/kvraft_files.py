@@ -71,7 +71,7 @@ def read_certs(directory, inventory_dir):
     """Describes the directory of `kvnode certs`, which need not exist yet."""
     directory = absolute(directory, inventory_dir)
     try:
-        cas = read(f"{directory}/ca.crt")
+        cas = read_text(f"{directory}/ca.crt")
         issued = {}
         for pattern in ("node-*.pem", "client-admin.pem", "client-kvarchive.pem"):
             for path in glob.glob(f"{glob.escape(directory)}/{pattern}"):
@@ -98,7 +98,7 @@ def find_signer(key_path, cas):
         return owner.public_key().public_bytes(serialization.Encoding.DER, form)
 
     try:
-        key = serialization.load_pem_private_key(read(key_path).encode(), None)
+        key = serialization.load_pem_private_key(read_text(key_path).encode(), None)
         for ca in map(load_certificate, blocks(cas, "CERTIFICATE")):
             if encoded(ca) == encoded(key):
                 return ca.subject.rfc4514_string()
@@ -169,6 +169,16 @@ def read(path):
             return file.read()
     except FileNotFoundError:
         return ""
+
+
+def read_text(path):
+    """Reads a file that the operator may have saved with a byte order mark, or as UTF-16."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read()
+    except FileNotFoundError:
+        return ""
+    return content.decode("utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
 
 
 def absolute(path, inventory_dir):
