@@ -925,7 +925,7 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
             Err(format!("{text:?} is not a valid timeout (expected 300ms, 5s, 1m)"))
         }
         Ok(timeout) => Ok(timeout),
-        Err(_) => Err(format!("{text:?} is not a duration (expected 300ms, 5s, 1m)")),
+        Err(error) => Err(format!("{text:?} is not a duration: {error}")),
     }
 }
 

@@ -103,7 +103,7 @@ pub(crate) fn watched(mode: Mode, position: Index) {
 pub(crate) fn warn(mode: Mode, warning: &str) {
     let _ = at_once(|out| match mode {
         Mode::Json | Mode::Jsonl => document(out, &json::Warning { warning }),
-        _ => writeln!(out, "kvcli: {warning}"),
+        _ => writeln!(out, "kvcli: {}", cli::printable_message(warning)),
     }); // ignore errors of stderr
 }
 
@@ -240,8 +240,7 @@ impl Items {
 
     fn rows(&mut self, out: &mut impl Write, items: &[KeyRecord]) -> io::Result<()> {
         let keys: Vec<String> = items.iter().map(|item| escape(&item.key)).collect();
-        let widths =
-            keys.iter().map(|key| key.chars().count()).filter(|width| *width <= KEY_WIDTH_MAX);
+        let widths = keys.iter().map(|key| cli::width(key)).filter(|width| *width <= KEY_WIDTH_MAX);
         self.key_width = widths.chain([self.key_width]).max().unwrap_or_default();
         let width = self.key_width;
         if !std::mem::replace(&mut self.headed, true) {
@@ -253,14 +252,15 @@ impl Items {
             )?;
         }
         for (key, item) in keys.iter().zip(items) {
+            let key = cli::pad(key, width);
             match self.keys_only {
-                true => writeln!(out, "{key:width$}  {:>7}", item.version)?,
+                true => writeln!(out, "{key}  {:>7}", item.version)?,
                 false => {
-                    let start = format!("{key:width$}  {:>7}  ", item.version);
+                    let start = format!("{key}  {:>7}  ", item.version);
                     writeln!(
                         out,
                         "{start}{}",
-                        cut(&item.value, self.line_width.saturating_sub(start.chars().count()))
+                        cut(&item.value, self.line_width.saturating_sub(cli::width(&start)))
                     )?;
                 }
             }

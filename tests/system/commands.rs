@@ -10,6 +10,7 @@ mod pages; // manual pages and completions
 pub(crate) mod readme; // the commands of the README
 mod recipes; // the scripts of docs/guide/recipes.md
 mod supervisor; // the processes of `lock` and `watch --exec`
+mod typed_text; // files as people save them, times, and text in messages
 mod undo; // what `kvcli revert` brings back
 mod watch_command; // `kvcli watch`
 mod watch_into; // `kvcli watch --into`

@@ -43,7 +43,7 @@ pub(crate) fn show(settings: &Settings) -> Result<(), Failure> {
                 Some(text) => format!("{setting} = {}", toml::Value::from(*text)),
                 None => format!("#{setting} ="),
             };
-            writeln!(out, "{line:<40} # {origin}")
+            writeln!(out, "{} # {origin}", cli::pad(&cli::one_line(&line), 40))
         }),
     })
 }

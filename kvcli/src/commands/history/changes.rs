@@ -23,7 +23,7 @@ use crate::output::{self, document, json};
 /// since all its rows must be known to align it.
 const TABLE_ROWS_MAX: usize = 10_000;
 /// The approximate width of all columns of the table other than the key and the value.
-const FIXED_COLUMNS_WIDTH: usize = 56;
+const FIXED_COLUMNS_WIDTH: usize = 62;
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
@@ -148,7 +148,7 @@ impl Row {
     fn time(&self, mode: Mode) -> Option<String> {
         let time = Timestamp::from_millisecond(self.wall_ms?.try_into().ok()?).ok()?;
         Some(match mode {
-            Mode::Table => format!("{:.3}", TimeZone::system().to_datetime(time)),
+            Mode::Table => cli::format_time(time, &TimeZone::system()),
             _ => format!("{time:.3}"),
         })
     }

@@ -70,12 +70,9 @@ impl Printer {
             (Mode::Table, Some(Key { name, version, value })) => {
                 let key = escape(name);
                 let value = value.map(escape).unwrap_or_default();
-                self.key_width = self.key_width.max(key.chars().count()).min(KEY_WIDTH_MAX);
-                let line = format!(
-                    "{:8}  {key:width$}  {version:>7}  {value}",
-                    event.name,
-                    width = self.key_width
-                );
+                self.key_width = self.key_width.max(cli::width(&key)).min(KEY_WIDTH_MAX);
+                let key = cli::pad(&key, self.key_width);
+                let line = format!("{:8}  {key}  {version:>7}  {value}", event.name);
                 writeln!(out, "{}", line.trim_end())?;
             }
             (Mode::Plain | Mode::Raw, Some(Key { name, value: None, .. })) => {

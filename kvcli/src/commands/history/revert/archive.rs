@@ -64,7 +64,8 @@ impl ArchiveArgs {
         let ran = ran.context("cannot run kvarchive").map_err(Failure::Local)?;
         let said = String::from_utf8_lossy(&ran.stderr);
         if !ran.status.success() {
-            let message = format!("nothing was reverted: cannot use the archive\n{said}");
+            let message = format!("nothing was reverted: cannot use the archive\n{said}")
+                .replace('\n', "\n  ");
             let message = message.trim_end().to_owned();
             return Err(match ran.status.code().and_then(|code| u8::try_from(code).ok()) {
                 Some(exit::NO) => Failure::No(message),
