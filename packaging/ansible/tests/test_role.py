@@ -691,6 +691,16 @@ class Files(unittest.TestCase):
         self.assertEqual(files.read_certs("certs", self.dir)["signer"], new)
         self.assertIsNone(files.read_certs("new", self.dir)["signer"])
 
+    def test_a_ca_that_was_saved_on_windows_signs_and_is_current(self):
+        for encoding in ("utf-8-sig", "utf-16"):
+            self.kvnode(f"certs init --certs-dir {encoding}")
+            for path in (self.dir / encoding).glob("ca.*"):
+                path.write_bytes(path.read_text().replace("\n", "\r\n").encode(encoding))
+            self.kvnode(f"certs init --certs-dir {encoding} --cluster n1=db1:7217")
+            certs = files.read_certs(encoding, self.dir)
+            self.assertEqual([certs["signer"]], certs["authorities"])
+            self.assertTrue(certs["issued"]["node-n1"]["has_current_cas"])
+
     def revoke(self, name):
         certs = self.dir / "certs"
         key = serialization.load_pem_private_key((certs / "ca.key").read_bytes(), None)
