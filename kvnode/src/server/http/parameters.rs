@@ -33,7 +33,7 @@ pub(super) fn number<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
 }
 
 pub(super) fn bad(why: &str) -> Response<'static> {
-    Response::text("400 Bad Request", &cli::one_line(why))
+    Response::text("400 Bad Request", cli::one_line(why))
 }
 
 /// Parses the boolean parameter `name`. It is true if given without a value, and false if absent.
