@@ -3,6 +3,7 @@
 pub(crate) mod bench; // the results of a benchmark
 pub(crate) mod holder; // who holds a lease or a claim
 pub(crate) mod json; // the JSON output for scripts
+pub(crate) mod lines; // the lines in which two values differ
 pub(crate) mod status; // the status of a cluster
 pub(crate) mod terminal; // size and colours of the terminal
 
@@ -47,6 +48,10 @@ pub(crate) fn reading(
     let Some(value) = &reading.record else { return Ok(()) };
     match mode {
         Mode::Raw => out.write_all(&value.value),
+        Mode::Table if str::from_utf8(&value.value).is_ok() => {
+            let text = value.value.strip_suffix(b"\n").unwrap_or(&value.value);
+            text.split(|byte| *byte == b'\n').try_for_each(|line| writeln!(out, "{}", escape(line)))
+        }
         Mode::Table | Mode::Plain => writeln!(out, "{}", escape(&value.value)),
         Mode::Json | Mode::Jsonl => {
             let pair = json::Pair::new(key, Some(&value.value));
@@ -405,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_raw_in_a_pipe_and_escaped_on_a_terminal() {
+    fn a_value_is_raw_in_a_pipe_and_escaped_except_for_its_line_breaks_on_a_terminal() {
         let found = |value: &[u8]| Reading {
             record: Some(KeyRecord {
                 value: value.to_vec(),
@@ -420,8 +425,11 @@ mod tests {
                     position\":9}\n";
         assert_eq!(
             shown(|out, mode| reading(out, mode, b"k", &text)),
-            ["a\\tb\\\\\\n\n", "a\\tb\\\\\\n\n", "a\tb\\\n", json, json]
+            ["a\\tb\\\\\n", "a\\tb\\\\\\n\n", "a\tb\\\n", json, json]
         );
+        let on_terminal = |value| shown(|out, mode| reading(out, mode, b"k", &found(value)));
+        assert_eq!(on_terminal(b"a\r\n\n\x1b[2J")[0], "a\\r\n\n\\x1b[2J\n");
+        assert_eq!(on_terminal(b"\xff\n")[0], "\\xff\\n\n", "binary data has no lines");
         let bytes = found(&[0xff, 0x1b]);
         let mut raw = Vec::new();
         reading(&mut raw, Mode::Raw, &[0xfe], &bytes).unwrap();

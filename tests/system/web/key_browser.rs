@@ -23,6 +23,7 @@ fn the_key_browser_escapes_hostile_keys_and_values_and_enforces_roles() {
         Browser::open(&format!("http://{}/#keys", cluster.http_addr(0)), cluster.path());
     browser.shows(&["There are no keys here"]);
     browse_hostile_keys(&cluster, &mut browser);
+    browse_differences(&cluster, &mut browser);
     browse_the_past_and_leases(&cluster, &mut browser);
 
     let token = std::fs::read_to_string(add_users(&mut cluster)).expect("a token");
@@ -59,6 +60,28 @@ fn browse_hostile_keys(cluster: &Cluster, browser: &mut Browser) {
     browser.click("zebra").shows(&["1.5 MiB", r"\xfe\xfe", "the first 64 KiB"]);
     assert!(!browser.click("Keys").click("many/").shows(&["000099"]).contains("000100"));
     browser.click("Show more").shows(&["000000", "000100", "000149"]);
+}
+
+/// The differences lie beyond the part of the value that the page displays.
+fn browse_differences(cluster: &Cluster, browser: &mut Browser) {
+    let lines = "same\n".repeat(20_000);
+    let long = "x".repeat(100_000);
+    for value in [
+        format!("{lines}east\n{lines}one{long}old\nspace\nend\n"),
+        format!("{lines}{MARKUP}\n{lines}two{long}new\nspace \nend"),
+    ] {
+        cluster.clerk().put("changed", value).expect("a put");
+    }
+    browser.click("Keys").click("changed").shows(&[
+        "20001\t-\teast",
+        &format!("20001\t+\t{MARKUP}"),
+        "-\tonexxx",
+        "+\ttwoxxx",
+        "xxxold",
+        "xxxnew",
+        r"space\x20",
+        "end (no line feed at the end)",
+    ]);
 }
 
 fn browse_the_past_and_leases(cluster: &Cluster, browser: &mut Browser) {

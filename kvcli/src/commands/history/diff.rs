@@ -1,22 +1,23 @@
 //! `kvcli diff`: compares the keys at two positions, with one page of each in memory.
 
+mod table; // a difference as people read it
+
 use std::cmp::Ordering;
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
-use clap::builder::styling::AnsiColor;
 use clerk::{At, Index, KeyRecord, RangeRead};
 use cli::escape;
 use documents::text_or_base64;
 use serde::Serialize;
 
+use self::table::Table;
 use super::reads::Records;
 use crate::command_line::settings::Settings;
 use crate::command_line::{Mode, parse_at};
 use crate::failure::Failure;
-use crate::output::terminal::Terminal;
 use crate::output::{self, document, json};
 
 #[derive(Args, Debug)]
@@ -53,9 +54,9 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
 }
 
 /// A value for each of the two states of the store that `diff` or `revert` compares.
-pub(super) struct Sides<T> {
-    pub(super) before: T,
-    pub(super) after: T,
+pub(crate) struct Sides<T> {
+    pub(crate) before: T,
+    pub(crate) after: T,
 }
 
 /// A key whose value or lease differs between two states. At least one record is present.
@@ -69,7 +70,7 @@ impl Difference {
         self.before.as_ref().or(self.after.as_ref()).map_or(&[], |record| &record.key)
     }
 
-    pub(super) fn values(&self) -> Sides<Option<&[u8]>> {
+    pub(crate) fn values(&self) -> Sides<Option<&[u8]>> {
         Sides {
             before: self.before.as_ref().map(|record| &record.value[..]),
             after: self.after.as_ref().map(|record| &record.value[..]),
@@ -178,19 +179,20 @@ struct Line<'a> {
     ttl_ms: Option<u64>,
 }
 
+/// Prints differences in any output mode.
 pub(crate) struct Printer {
     mode: Mode,
-    terminal: Terminal,
+    table: Table,
 }
 
 impl Printer {
     pub(crate) fn new(mode: Mode) -> Printer {
-        Printer { mode, terminal: Terminal { width: output::line_width(), ..Terminal::now() } }
+        Printer { mode, table: Table::full() }
     }
 
-    /// Creates a printer for a preview, which truncates long values even without a terminal.
-    pub(super) fn brief() -> Printer {
-        Printer { mode: Mode::Table, terminal: Terminal::now() }
+    /// Creates a printer for a preview, which shows only the first differences of each key.
+    pub(crate) fn brief() -> Printer {
+        Printer { mode: Mode::Table, table: Table::preview() }
     }
 
     pub(crate) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
@@ -220,27 +222,7 @@ impl Printer {
                 let after = escape(values.after.unwrap_or_default());
                 writeln!(out, "{change}\t{}\t{before}\t{after}", escape(key))
             }
-            Mode::Table => {
-                self.side(out, '-', AnsiColor::Red, difference.before.as_ref())?;
-                self.side(out, '+', AnsiColor::Green, difference.after.as_ref())
-            }
+            Mode::Table => self.table.write(out, difference),
         }
-    }
-
-    fn side(
-        &self,
-        out: &mut impl Write,
-        sign: char,
-        colour: AnsiColor,
-        record: Option<&KeyRecord>,
-    ) -> io::Result<()> {
-        let Some(record) = record else { return Ok(()) };
-        let ttl = planned_ttl_ms(record).map(|ms| format!(" (for {})", output::rough_time(ms)));
-        let lease =
-            record.lease.map(|lease| format!(" (lease {lease})")).or(ttl).unwrap_or_default();
-        let start = format!("{sign} {}{lease}  ", escape(&record.key));
-        let value =
-            output::cut(&record.value, self.terminal.width.saturating_sub(start.chars().count()));
-        writeln!(out, "{}", self.terminal.paint(colour, &(start + &value)))
     }
 }

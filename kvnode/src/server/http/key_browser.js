@@ -2,7 +2,6 @@
 //
 // Keys and values are strings with one character per byte. They come from other users, so they
 // enter the page only as text nodes, after `readable`.
-"use strict";
 const ROWS = 100; // in a table, before "Show more"
 const PREVIEW_LEN = 120, VALUE_LEN = 65536; // bytes of a value in a table, and by itself
 const KEY_LEN = 2048; // two keys of this length, percent-encoded, fit into a request
@@ -168,6 +167,21 @@ function record(line, download) {
   ];
 }
 
+// The lines in which two values differ. Spaces at the end of a line are escaped, too.
+function comparison(before, after) {
+  function row({ sign, place, raw, isStart, isEnd }) {
+    const text = readable(raw.replace(/\n$/, ""))
+      .replace(/ +/g, (spaces, at, all) => at + spaces.length < all.length ? spaces : hex(spaces, "\\x"));
+    const lacksFeed = sign && isEnd && !raw.endsWith("\n") && [before, after].some(it => it.endsWith("\n"));
+    const shown = box("span", `data wrapped ${{ "-": "bad", "+": "good" }[sign] ?? "dim"}`,
+      `${isStart ? "" : "…"}${text}${isEnd ? "" : "…"}`,
+      lacksFeed ? element("span", " (no line feed at the end)", "dim") : "");
+    return [place, sign, shown];
+  }
+  const rows = each(differingLines(before, after), row);
+  return table(["Line", "", "Text"], rows, "The value is the same as before.");
+}
+
 async function keyView({ key = "", at }) {
   const read = async (at, cut) => (await lines("/kv/", { prefix: key, limit: 1, at, cut }))
     .find(line => field(line, "key") === key);
@@ -188,8 +202,18 @@ async function keyView({ key = "", at }) {
   const changes = await lines("/history", { key, cut: PREVIEW_LEN }).then(found =>
     table(titles, each(found.reverse(), row), "The history has no change of this key."), failure);
   const present = line ? record(line, download) : [note("There is no such key.")];
+  async function lastChange() {
+    const whole = line.length ? read(line.modified) : line;
+    const [before, after] = await Promise.all([read(line.modified - 1), whole]);
+    return comparison(field(before, "value"), field(after, "value"));
+  }
+  const unknown = error => note(`The earlier value cannot be read: ${error.message}`);
+  const changed = line?.writes > 1
+    ? [[element("h2", `Changed at position ${line.modified}`), await lastChange().catch(unknown)]]
+    : [];
   return [
     [path(key, at), past(at, "key", { key }), ...present],
+    ...changed,
     [element("h2", "History"), changes],
   ];
 }

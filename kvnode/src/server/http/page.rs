@@ -6,9 +6,14 @@ use serde::Serialize;
 use super::response::Response;
 use crate::server::Server;
 
-const PAGE: &[u8] =
-    concat!(include_str!("page.html"), "<script>\n", include_str!("key_browser.js"), "</script>\n")
-        .as_bytes();
+const PAGE: &[u8] = concat!(
+    include_str!("page.html"),
+    "<script>\n",
+    include_str!("differences.js"),
+    include_str!("key_browser.js"),
+    "</script>\n"
+)
+.as_bytes();
 
 #[derive(Serialize)]
 struct Member<'a> {
