@@ -12,6 +12,7 @@ pub(crate) mod levels; // `kvcli cluster`
 pub(crate) mod load; // `kvcli load`
 pub(crate) mod locks; // `kvcli lock`
 pub(crate) mod members; // `kvcli member` and `transfer-leader`
+mod plan; // the writes of `revert` and `push`
 pub(crate) mod prefixes; // `delete --prefix`
 pub(crate) mod scans; // `kvcli scan`, and reading keys page by page
 pub(crate) mod transactions; // `kvcli txn`

@@ -3,14 +3,12 @@
 //! The whole plan is read before the first write, because the writes may push that position out of
 //! the history. Each write checks that its key is still as the plan has seen it.
 
-mod apply; // writes the steps
 mod archive; // reads a span from an archive
-mod leases; // the leases with which keys come back
-mod plan; // the steps, and their file
+mod plan_file; // the steps that are left, for `--continue`
 mod span; // what a span has changed, and nobody since
 
 use std::ffi::OsString;
-use std::io::{self, BufWriter, Write as _};
+use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,22 +18,21 @@ use clerk::internal::requests;
 use clerk::{At, ClerkError, Index, RangeRead};
 use cli::escape;
 use cli::words::quote;
+use serde::Serialize;
 
-use self::apply::Outcome;
 use self::archive::ArchiveArgs;
-use self::leases::{Choice, LiveLeases};
-use self::plan::{PlanFile, SavedPlan, Skipped, Step};
+use self::plan_file::{PlanFile, SavedPlan};
 use self::span::Undo;
-use super::diff::{Counts, Difference, Differences, Printer, Sides};
+use super::diff::{Difference, Differences, Sides};
 use crate::command_line::settings::{Settings, clerk, command_line};
-use crate::command_line::{Mode, parse_at, parse_ttl};
+use crate::command_line::{parse_at, parse_ttl};
+use crate::commands::plan::apply::{self, Outcome};
+use crate::commands::plan::leases::{Choice, LiveLeases};
+use crate::commands::plan::step::{self, Step};
+use crate::commands::plan::{Consent, Planner, Skipped};
 use crate::commands::{operand, prefixes, stored_key};
 use crate::failure::{Failure, request_failure};
-use crate::input::question;
-use crate::output::{self, document, key_count, say};
-
-/// The maximum number of keys in the preview of a revert. `--dry-run` prints all.
-const SHOWN_MAX: usize = 10;
+use crate::output::{self, key_count};
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("which").required(true).args(["key", "prefix", "all", "plan"])))]
@@ -58,12 +55,8 @@ pub(crate) struct RevertArgs {
     until: Option<At>,
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// Print every change, and make none.
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask. It is required without a terminal.
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Let keys whose lease has ended expire after this time. By default they get the time that
     /// they had left, and those that had none are not reverted.
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
@@ -85,49 +78,26 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         return resume(path, settings);
     }
     let (keys, named) = keys(args, settings)?;
-    if !(args.yes || args.dry_run || question::can_ask()) {
-        return Err(Failure::Usage(
-            "there is no terminal to ask on: see the changes with --dry-run, and make them with \
-             --yes"
-                .into(),
-        ));
-    }
+    args.consent.ensure_possible()?;
     let Plan { steps, expired, left_alone, seen, source } = plan(keys, args, settings)?;
     if steps.is_empty() && expired == 0 && left_alone == 0 {
         prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
         prefixes::warn_of_wildcard(args.prefix.as_deref().unwrap_or_default().as_bytes(), settings);
     }
-    let mut outcome = Outcome { skipped: Skipped { expired, conflicts: 0 }, ..Outcome::default() };
-    let transactions = plan::batches(&steps).count();
-    if transactions > 1 {
-        let warning = format!(
-            "not atomic: this takes {transactions} transactions, and other clients see the states \
-             between them"
-        );
-        output::warn(settings.mode, &warning);
-    }
-    if args.dry_run {
+    let mut outcome = Outcome::new("reverted", Skipped { expired, conflicts: 0 });
+    if !args.consent.ask("revert", &steps, settings.mode)? {
         return ensure_complete(outcome.skipped);
     }
-    if !args.yes && !steps.is_empty() {
-        question::confirm(&format!("revert {}?", key_count(steps.len() as u64)))?;
-    }
+    let transactions = step::batches(&steps).count();
     if transactions > 1 {
         let file = PlanFile::create(&cluster_id(settings)?, &steps, outcome.skipped)
             .map_err(Failure::Local)?;
         let warning = format!("if it is interrupted, finish it with: {}", file.command(settings));
         output::warn(settings.mode, &warning);
-        apply::in_batches(&steps, file, &mut outcome, settings)?;
+        apply_saved(&steps, file, &mut outcome, settings)?;
     } else {
-        let dry_run_command = command_line(settings, &format!("revert {source} --dry-run {named}"));
-        apply::at_once(&steps, &mut outcome, settings).map_err(|why| match why {
-            Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
-            | Failure::Interrupted { .. } => Failure::Unfinished {
-                why: why.into(),
-                next: format!("all keys are reverted, or none. To see which: {dry_run_command}"),
-            },
-            why => why,
-        })?;
+        let dry_run = command_line(settings, &format!("revert {source} --dry-run {named}"));
+        apply::at_once(&steps, &dry_run, &mut outcome, settings)?;
     }
     report(&outcome, settings)?;
     // A larger revert may not fit into the history.
@@ -135,6 +105,23 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
         super::offer_undo(&named, seen, settings);
     }
     ensure_complete(outcome.skipped)
+}
+
+/// Applies the steps in several transactions, and keeps those that are left in `file`.
+fn apply_saved(
+    steps: &[Step],
+    mut file: PlanFile,
+    outcome: &mut Outcome,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    let record =
+        |batch: &[Step], skipped| file.advance(batch.len(), skipped).map_err(Failure::Local);
+    apply::in_batches(steps, record, outcome, settings).map_err(|why| Failure::Unfinished {
+        why: why.into(),
+        next: format!("{}; finish safely with: {}", outcome.so_far(steps), file.command(settings)),
+    })?;
+    file.remove();
+    Ok(())
 }
 
 /// Returns the range of keys to revert, and the command-line arguments that select it.
@@ -179,7 +166,7 @@ fn plan(keys: RangeRead, args: &RevertArgs, settings: &Settings) -> Result<Plan,
     output::summary(&mut io::stderr(), settings.mode, &summary)?;
     let (steps, expired) = make_steps(differences.into_iter().map(Ok), &positions, args, settings)?;
     let reasons = left_alone.iter().map(|key| (escape(key), "it was written since"));
-    name_keys("left alone", &Vec::from_iter(reasons), args, settings);
+    args.consent.name_all("left alone", &Vec::from_iter(reasons), settings.mode);
     let source = format!("--to {} --until {}{}", positions.after.0, end.0, args.archive.words());
     Ok(Plan { steps, expired, left_alone: left_alone.len(), seen: positions.before, source })
 }
@@ -192,19 +179,11 @@ fn make_steps(
     args: &RevertArgs,
     settings: &Settings,
 ) -> Result<(Vec<Step>, usize), Failure> {
-    let (mut out, printer, shown_max): (Box<dyn io::Write>, _, _) = match settings.mode {
-        mode if args.dry_run => {
-            (Box::new(BufWriter::new(io::stdout())), Printer::new(mode), usize::MAX)
-        }
-        Mode::Json | Mode::Jsonl if args.yes => (Box::new(io::sink()), Printer::brief(), 0),
-        _ => (Box::new(io::stderr()), Printer::brief(), SHOWN_MAX),
-    };
-    let mut steps = Vec::new();
-    let mut counts = Counts::default();
+    let mut planner = Planner::new(positions.before, args.consent, settings);
     let mut left_out = Vec::new();
     let mut leases = LiveLeases::new(settings);
     for difference in differences {
-        let mut difference = difference?;
+        let difference = difference?;
         let mut leave_out = |why| left_out.push((escape(difference.key()), why));
         let replacement = match leases.choose(&difference, args.ttl)? {
             Choice::Same => None,
@@ -219,42 +198,11 @@ fn make_steps(
                 continue;
             }
         };
-        if let Some((record, new)) = difference.after.as_mut().zip(replacement) {
-            record.lease = None;
-            record.remaining_ms = new.ttl.as_millis().try_into().ok();
-        }
-        if steps.len() < shown_max {
-            printer.write(&mut out, &difference)?;
-        }
-        counts.add(&difference);
-        steps.push(Step::new(difference, positions.before, replacement, &settings.namespace));
+        planner.add(difference, replacement)?;
     }
-    // A full store takes the steps that grow only after the others have made room.
-    steps.sort_by_key(|step| step.grows);
-    if steps.len() > shown_max {
-        writeln!(out, "and {} more; --dry-run prints all", steps.len() - shown_max)?;
-    }
-    out.flush()?;
-    let Index(target) = positions.after;
-    let Counts { added, changed, removed } = counts;
-    let summary = format!(
-        "back to position {target}: {added} to add, {changed} to change, {removed} to remove"
-    );
-    output::summary(&mut io::stderr(), settings.mode, &summary)?;
-    name_keys("left out", &left_out, args, settings);
+    let steps = planner.finish(&format!("back to position {}", positions.after.0))?;
+    args.consent.name_all("left out", &left_out, settings.mode);
     Ok((steps, left_out.len()))
-}
-
-/// Warns of the keys that a revert does not write, each with the reason.
-fn name_keys(label: &str, keys: &[(String, &str)], args: &RevertArgs, settings: &Settings) {
-    let named_max = if args.dry_run { usize::MAX } else { SHOWN_MAX };
-    for (key, why) in keys.iter().take(named_max) {
-        output::warn(settings.mode, &format!("{label}: {key}, because {why}"));
-    }
-    if keys.len() > named_max {
-        let more = keys.len() - named_max;
-        output::warn(settings.mode, &format!("{label}: {more} more; --dry-run names all"));
-    }
 }
 
 fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
@@ -271,8 +219,8 @@ fn resume(path: &Path, settings: &Settings) -> Result<(), Failure> {
             endpoints: Vec::new(),
         }));
     }
-    let mut outcome = Outcome { skipped, ..Outcome::default() };
-    apply::in_batches(&steps, file, &mut outcome, settings)?;
+    let mut outcome = Outcome::new("reverted", skipped);
+    apply_saved(&steps, file, &mut outcome, settings)?;
     report(&outcome, settings)?;
     ensure_complete(outcome.skipped)
 }
@@ -285,11 +233,16 @@ fn cluster_id(settings: &Settings) -> Result<String, Failure> {
 }
 
 fn report(outcome: &Outcome, settings: &Settings) -> Result<(), Failure> {
-    say(|out| match settings.mode {
-        Mode::Json | Mode::Jsonl => document(out, outcome),
-        Mode::Table => writeln!(out, "{} reverted", key_count(outcome.reverted as u64)),
-        Mode::Plain | Mode::Raw => writeln!(out, "{}", outcome.reverted),
-    })
+    #[derive(Serialize)]
+    struct Reverted {
+        reverted: usize,
+        #[serde(flatten)]
+        skipped: Skipped,
+        position: Option<u64>,
+    }
+    let position = outcome.last.map(|last| last.0);
+    let document = Reverted { reverted: outcome.written, skipped: outcome.skipped, position };
+    outcome.report(&document, settings.mode)
 }
 
 /// Fails unless the revert has brought back every key.

@@ -1,4 +1,4 @@
-//! The steps of a revert, and the file that keeps those that are not done yet.
+//! The file that keeps the steps of a revert that are not done yet.
 //!
 //! The file has a line with the cluster's id and the numbers of skipped keys, and then a JSON line
 //! for each step, **the last step first**. As the revert proceeds, the numbers are overwritten and
@@ -6,70 +6,23 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
-use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clerk::{KeyRecord, LeaseId, Namespace, NewLease};
 use cli::UnnamedFile;
 use cli::words::quote;
-use serde::{Deserialize, Serialize};
-use wire::limits::{KEYS_MAX, TRANSACTION_LEN_MAX};
 
-use super::leases::{LiveLeases, Replacement};
 use crate::command_line::settings::{Settings, command_line, state_dir};
-use crate::commands::history::diff::Difference;
-use crate::failure::Failure;
+use crate::commands::plan::Skipped;
+use crate::commands::plan::step::Step;
 
 /// The start of the first line of the file that stores the remaining steps of a revert. The cluster
 /// id follows it.
 const HEADER: &str = "kvcli revert, format 1, cluster ";
 /// The word between the cluster id and the numbers of skipped keys. Files of 0.4.0 end before it.
 const SKIPPED: &str = " skipped ";
-/// An upper bound on the bytes that reverting one key adds to a transaction, not counting its key
-/// and value.
-const STEP_OVERHEAD: usize = 40;
-
-/// One step of a revert: a conditional put or delete of one key.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Step {
-    /// The key, including its namespace.
-    #[serde(with = "documents::base64")]
-    pub(super) key: Vec<u8>,
-    /// The version that the key must still have. `None`: it must not exist.
-    pub(super) seen: Option<u64>,
-    /// The log position at which the revert read the key's current state.
-    seen_at: u64,
-    /// The value to restore, or `None` to delete the key.
-    put: Option<Put>,
-    /// Whether the step creates its key or makes the value longer. Such steps are sorted last, so
-    /// that the others free memory first. The flag is not saved with the plan.
-    #[serde(skip)]
-    pub(super) grows: bool,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Put {
-    #[serde(with = "documents::base64")]
-    value: Vec<u8>,
-    lease: Option<NonZeroU64>,
-    /// The TTL of a new lease, if the key's old lease no longer exists.
-    ttl: Option<Duration>,
-    /// The lease that the new one replaces, unless the user has chosen the TTL.
-    replaces: Option<NonZeroU64>,
-}
-
-/// The numbers of keys that a revert has not reverted.
-#[derive(Clone, Copy, Default, PartialEq, Debug, Serialize)]
-pub(super) struct Skipped {
-    /// The keys that have changed since the revert read them.
-    pub(super) conflicts: usize,
-    /// The keys whose lease has ended, and cannot be replaced.
-    pub(super) expired: usize,
-}
 
 impl Skipped {
     /// Returns the numbers in a fixed width, so that they can be overwritten in a file.
@@ -83,86 +36,6 @@ impl Skipped {
             Skipped { conflicts: conflicts.parse().ok()?, expired: expired.parse().ok()? };
         (skipped.text() == text).then_some(skipped)
     }
-}
-
-impl Step {
-    pub(super) fn new(
-        difference: Difference,
-        seen_at: clerk::Index,
-        replacement: Option<Replacement>,
-        namespace: &Namespace,
-    ) -> Step {
-        let values = difference.values();
-        Step {
-            grows: values.before.map(<[u8]>::len) < values.after.map(<[u8]>::len),
-            key: namespace.key(difference.key()),
-            seen: difference.before.map(|record| record.version),
-            seen_at: seen_at.0,
-            put: difference.after.map(|record| Put {
-                value: record.value,
-                lease: record.lease.map(|lease| lease.0),
-                ttl: replacement.map(|replacement| replacement.ttl),
-                replaces: replacement.and_then(|replacement| replacement.of),
-            }),
-        }
-    }
-
-    /// Returns the condition that the key has not changed since the revert read it. For a missing
-    /// key, `Absent` would not do: it also holds if the key was created and deleted again.
-    pub(super) fn condition(&self) -> wire::Condition<'static> {
-        self.seen.map_or(
-            wire::Condition::AbsentSince(clerk::Index(self.seen_at)),
-            wire::Condition::Version,
-        )
-    }
-
-    /// Returns the existing lease that the restored key is attached to, if any.
-    pub(super) fn lease(&self) -> Option<LeaseId> {
-        self.put.as_ref()?.lease.map(LeaseId)
-    }
-
-    /// Returns the new lease that the restored key needs, if any.
-    pub(super) fn replacement(&self) -> Option<Replacement> {
-        let put = self.put.as_ref()?;
-        Some(Replacement { ttl: put.ttl?, of: put.replaces })
-    }
-
-    /// Returns the step's write. A put attaches its key to `lease`.
-    pub(super) fn write(&self, lease: Option<NewLease>) -> wire::Write<'_> {
-        let Some(Put { value, .. }) = &self.put else { return wire::Write::Delete };
-        wire::Write::Put { lease, value }
-    }
-
-    /// Returns whether the key is as this step would leave it.
-    pub(super) fn is_done(
-        &self,
-        present: Option<&KeyRecord>,
-        leases: &mut LiveLeases<'_>,
-    ) -> Result<bool, Failure> {
-        match (&self.put, present, self.replacement()) {
-            (Some(put), Some(item), _) if put.value != item.value => Ok(false),
-            (Some(_), Some(item), Some(new)) => leases.is_granted_for(item.lease, new),
-            (Some(_), Some(item), None) => Ok(item.lease == self.lease()),
-            (put, item, _) => Ok(put.is_none() && item.is_none()),
-        }
-    }
-
-    fn encoded_len(&self) -> usize {
-        STEP_OVERHEAD + 2 * self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len())
-    }
-}
-
-/// Divides the steps into batches that each fit into a transaction. A step that is too large for
-/// any transaction gets its own batch.
-pub(super) fn batches(mut steps: &[Step]) -> impl Iterator<Item = &[Step]> {
-    std::iter::from_fn(move || {
-        let mut len = 0;
-        let fitting = steps.iter().take(KEYS_MAX).take_while(|step| {
-            len += step.encoded_len();
-            len <= TRANSACTION_LEN_MAX
-        });
-        steps.split_off(..fitting.count().max(1))
-    })
 }
 
 /// The file with the remaining steps of a revert, for `revert --continue`. It is locked while a
@@ -292,32 +165,6 @@ impl PlanFile {
 mod tests {
     use super::*;
 
-    fn step(key: u8, value_len: usize) -> Step {
-        let put = Put {
-            value: vec![0xff; value_len],
-            lease: Some(NonZeroU64::MAX),
-            ttl: None,
-            replaces: None,
-        };
-        Step { key: vec![key], seen: Some(u64::MAX), seen_at: 1, put: Some(put), grows: true }
-    }
-
-    #[test]
-    fn batches_stay_within_the_limits_of_a_transaction() {
-        let mut transaction = wire::TxnBuilder::default();
-        let one = step(0, 9);
-        transaction.check(&one.key, one.condition());
-        transaction.write(&one.key, one.write(one.lease().map(NewLease::from)));
-        assert!(transaction.encoded_len() <= one.encoded_len());
-        let lens = |count, value_len| {
-            let steps: Vec<Step> = (0..count).map(|_| step(0, value_len)).collect();
-            batches(&steps).map(<[Step]>::len).collect::<Vec<_>>()
-        };
-        assert_eq!(lens(KEYS_MAX + 1, 0), [KEYS_MAX, 1]);
-        assert_eq!(lens(3, TRANSACTION_LEN_MAX / 3), [2, 1]);
-        assert_eq!(lens(2, TRANSACTION_LEN_MAX), [1, 1]);
-    }
-
     #[test]
     fn a_saved_revert_of_version_0_4_can_be_continued() {
         let step =
@@ -334,7 +181,7 @@ mod tests {
         let mut file = PlanFile::write(
             dir.path(),
             "c",
-            &[step(1, 0), step(2, 5), step(3, 9)],
+            &[Step::example(1, 0), Step::example(2, 5), Step::example(3, 9)],
             Skipped::default(),
         )
         .unwrap();

@@ -1,33 +1,59 @@
-//! Writes the steps of a revert. A repeated step fails its own check, so no session must be kept
+//! Writes the steps of a plan. A repeated step fails its own check, so no session must be kept
 //! for a resume.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 
 use clerk::internal::{Records, requests};
-use clerk::{ClerkError, KeyRecord, RejectedReason};
+use clerk::{ClerkError, Index, KeyRecord, RejectedReason};
 use cli::Progress;
 use cli::escape;
 use serde::Serialize;
 use wire::{Op, TxnBuilder, WriteOutcome};
 
 use super::leases::{LiveLeases, NewLeases};
-use super::plan::{self, PlanFile, Skipped, Step};
+use super::Skipped;
+use super::step::{self, Step};
+use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
 use crate::commands::history::reads::ask;
 use crate::failure::Failure;
 use crate::output;
 
-/// The result of a revert: how many keys were reverted, and how many were skipped.
-#[derive(Default, Serialize)]
-pub(super) struct Outcome {
-    pub(super) reverted: usize,
-    #[serde(flatten)]
-    pub(super) skipped: Skipped,
+/// The result of a plan so far.
+pub(crate) struct Outcome {
+    /// What the messages call a key that was written, such as "reverted".
+    done: &'static str,
+    /// The number of keys that are as the plan wants them.
+    pub(crate) written: usize,
+    pub(crate) skipped: Skipped,
+    /// The log position of the first write, if there was one.
+    pub(crate) first: Option<Index>,
     /// The log position of the last write, if there was one.
-    pub(super) position: Option<u64>,
+    pub(crate) last: Option<Index>,
 }
 
-/// The reason why a transaction of a revert was not committed, with the step that failed.
+impl Outcome {
+    pub(crate) fn new(done: &'static str, skipped: Skipped) -> Outcome {
+        Outcome { done, written: 0, skipped, first: None, last: None }
+    }
+
+    /// Formats the progress through `steps`, such as "3 of 5 keys reverted".
+    pub(crate) fn so_far(&self, steps: &[Step]) -> String {
+        format!("{} of {} keys {}", self.written, steps.len(), self.done)
+    }
+
+    /// Prints the number of written keys, or `document` in the JSON modes.
+    pub(crate) fn report(&self, document: &impl Serialize, mode: Mode) -> Result<(), Failure> {
+        output::say(|out| match mode {
+            Mode::Json | Mode::Jsonl => output::document(out, document),
+            Mode::Table => writeln!(out, "{} {}", output::key_count(self.written as u64), self.done),
+            Mode::Plain | Mode::Raw => writeln!(out, "{}", self.written),
+        })
+    }
+}
+
+/// The reason why a transaction of a plan was not committed, with the step that failed.
 enum Obstacle<'a> {
     Changed(&'a Step),
     LeaseNotFound(&'a Step),
@@ -45,61 +71,60 @@ impl Obstacle<'_> {
     }
 }
 
-/// Applies all steps of a revert in one transaction.
+/// Applies all steps in one transaction. `dry_run` is the command that shows whether it has run.
 ///
 /// # Errors
 ///
 /// `Failure::No`, with nothing changed, if a key has changed since the plan was made or its lease
-/// no longer exists.
-pub(super) fn at_once(
+/// no longer exists. `Failure::Unfinished` if the outcome is unknown.
+pub(crate) fn at_once(
     steps: &[Step],
+    dry_run: &str,
     outcome: &mut Outcome,
     settings: &Settings,
 ) -> Result<(), Failure> {
-    match write(&Vec::from_iter(steps), outcome, settings)? {
-        None => Ok(()),
-        Some(obstacle) => Err(Failure::No(format!(
-            "nothing was reverted: {}. Run the command again for a new plan",
+    let done = outcome.done;
+    match write(&Vec::from_iter(steps), outcome, settings) {
+        Ok(None) => Ok(()),
+        Ok(Some(obstacle)) => Err(Failure::No(format!(
+            "nothing was {done}: {}. Run the command again for a new plan",
             obstacle.text(settings)
         ))),
+        Err(
+            why @ (Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
+            | Failure::Interrupted { .. }),
+        ) => Err(Failure::Unfinished {
+            why: why.into(),
+            next: format!("all keys are {done}, or none. To see which: {dry_run}"),
+        }),
+        Err(why) => Err(why),
     }
 }
 
 /// Applies the steps in several transactions, and skips with a warning those that are no longer
-/// possible.
-///
-/// # Errors
-///
-/// `Failure::Unfinished`, with the command that continues the revert, if a request fails or the
-/// plan file cannot be written.
-pub(super) fn in_batches(
+/// possible. After each transaction, `record` gets its steps and the numbers of all skipped keys.
+/// Fails if a request or `record` fails.
+pub(crate) fn in_batches(
     steps: &[Step],
-    mut file: PlanFile,
+    mut record: impl FnMut(&[Step], Skipped) -> Result<(), Failure>,
     outcome: &mut Outcome,
     settings: &Settings,
 ) -> Result<(), Failure> {
     let mut progress = Progress::begin();
-    let so_far =
-        |outcome: &Outcome| format!("{} of {} keys reverted", outcome.reverted, steps.len());
-    let done = plan::batches(steps).try_for_each(|batch| {
+    let done = step::batches(steps).try_for_each(|batch| {
         let mut left = Vec::from_iter(batch);
         while let Some(obstacle) = write(&left, outcome, settings)? {
             progress.clear();
             keep_possible(&mut left, &obstacle, outcome, settings)?;
         }
-        progress.show(|_| so_far(outcome));
-        file.advance(batch.len(), outcome.skipped).map_err(Failure::Local)
+        progress.show(|_| outcome.so_far(steps));
+        record(batch, outcome.skipped)
     });
     progress.clear();
-    done.map_err(|why| Failure::Unfinished {
-        why: why.into(),
-        next: format!("{}; finish safely with: {}", so_far(outcome), file.command(settings)),
-    })?;
-    file.remove();
-    Ok(())
+    done
 }
 
-/// Applies these steps of a revert atomically, and counts them in `outcome`. If nothing was
+/// Applies these steps atomically, and counts them in `outcome`. If nothing was
 /// written, returns the step that failed and why.
 fn write<'a>(
     steps: &[&'a Step],
@@ -138,8 +163,9 @@ fn write<'a>(
             Some(Obstacle::LeaseNotFound(number.map_or(first, step)))
         }
         _ => {
-            outcome.reverted += steps.len();
-            outcome.position = Some(written.position.0);
+            outcome.written += steps.len();
+            outcome.first.get_or_insert(written.position);
+            outcome.last = Some(written.position);
             return Ok(None);
         }
     };
@@ -179,7 +205,7 @@ fn keep_possible(
             || matches!(obstacle, Obstacle::Changed(failed) if failed.key == step.key);
         match obstacle {
             // An earlier run may have done it.
-            _ if step.is_done(item, &mut leases)? => outcome.reverted += 1,
+            _ if step.is_done(item, &mut leases)? => outcome.written += 1,
             _ if has_changed => skip(Obstacle::Changed(step), &mut outcome.skipped.conflicts),
             Obstacle::LeaseNotFound(failed) if has_lease_of(step, failed) => {
                 skip(Obstacle::LeaseNotFound(step), &mut outcome.skipped.expired);

@@ -10,7 +10,7 @@ use clerk::{ClerkError, KeyRecord, LeaseId, NewLease};
 use wire::limits::{SESSION_WINDOW, TTL_MS_MAX, TTL_MS_MIN};
 use wire::{LeaseOp, LeaseStatus, Op, Written};
 
-use super::plan::Step;
+use super::step::Step;
 use crate::command_line::settings::{Settings, clerk};
 use crate::commands::history::diff::Difference;
 use crate::failure::{Failure, request_failure};
@@ -21,14 +21,14 @@ const GRANTED_TTL_MIN: Duration = Duration::from_secs(1);
 
 /// A new lease for keys whose old one has ended. Keys with equal replacements share one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Replacement {
+pub(crate) struct Replacement {
     pub(super) ttl: Duration,
     /// The lease that has ended, or `None` if the user has chosen the TTL for all keys.
     pub(super) of: Option<NonZeroU64>,
 }
 
 /// What a revert does about the lease that a key had.
-pub(super) enum Choice {
+pub(crate) enum Choice {
     /// The key had no lease, or gets the same one again.
     Same,
     Replace(Replacement),
@@ -41,18 +41,18 @@ pub(super) enum Choice {
 }
 
 /// The leases that exist and that the user may see. They are read when they are first needed.
-pub(super) struct LiveLeases<'a> {
+pub(crate) struct LiveLeases<'a> {
     settings: &'a Settings,
     listed: Option<BTreeMap<LeaseId, LeaseStatus>>,
 }
 
 impl<'a> LiveLeases<'a> {
-    pub(super) fn new(settings: &'a Settings) -> LiveLeases<'a> {
+    pub(crate) fn new(settings: &'a Settings) -> LiveLeases<'a> {
         LiveLeases { settings, listed: None }
     }
 
     /// Chooses the lease for the earlier record of a key. `ttl` is the value of `--ttl`.
-    pub(super) fn choose(
+    pub(crate) fn choose(
         &mut self,
         difference: &Difference,
         ttl: Option<Duration>,
