@@ -11,7 +11,7 @@ use std::{fs, thread};
 use clerk::Range;
 use nix::sys::signal::Signal;
 use tests::wait::{WAIT_MAX, let_pass};
-use tests::{Cluster, process, unique, wait_for};
+use tests::{Cluster, host, process, programs, unique, wait_for};
 use wire::Op;
 
 /// Returns the files below a directory, with their contents, except for `kvcli`'s own
@@ -152,4 +152,29 @@ fn watch_into_fails_for_invalid_file_names_and_refuses_a_foreign_directory() {
     let before = files(dir.path());
     watch(dir.path()).expect_code(2).expect_output(&["contains other files"]);
     assert_eq!(files(dir.path()), before);
+}
+
+#[test]
+fn watch_into_syncs_many_files_together_and_before_it_renames_them() {
+    if host::lacks("strace", "watch_into_syncs_many_files_together_and_before_it_renames_them") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let dir = unique::directory();
+    let puts = String::from_iter((0..500).map(|number| format!("put p/{number}/file v\n")));
+    cluster.kvcli_reading(puts.as_bytes(), ["txn"]).expect_code(0);
+    let mut command = programs::bash(
+        "strace -o trace -e trace=write,fsync,fdatasync,syncfs,/^rename \
+         kvcli watch p/ --into files --limit 0",
+    );
+    command.current_dir(dir.path()).env("KVCLI_ENDPOINTS", cluster.endpoints());
+    tests::cli::CommandOutput::run(command, b"").expect_code(0);
+    assert_eq!(files(&dir.path().join("files")).len(), 500);
+    let trace = fs::read_to_string(dir.path().join("trace")).expect("a trace");
+    let calls = Vec::from_iter(trace.lines().filter_map(|line| Some(line.split_once('(')?.0)));
+    assert!(calls.iter().filter(|call| call.contains("sync")).count() < 20, "{trace}");
+    for pair in calls.windows(2) {
+        assert!(pair[0] != "write" || !pair[1].starts_with("rename"), "{trace}");
+    }
+    assert!(calls.last().is_some_and(|call| call.contains("sync")), "{trace}");
 }

@@ -1,22 +1,22 @@
-//! File operations within the directory of `watch --into`. No symbolic link in it is followed, so
-//! nothing outside it is read or written.
+//! File operations within the directory of `watch --into` or `push`. No symbolic link in it is
+//! followed, so nothing outside it is read or written.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{PermissionsExt as _, fchown};
 use std::path::Path;
 
-use cli::UnnamedFile;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstatat, mkdirat};
-use nix::unistd::{UnlinkatFlags, fsync, unlinkat};
+use nix::unistd::{UnlinkatFlags, syncfs, unlinkat};
 
-/// The name that a complete file has while it is synced, before it is renamed into place.
+/// The start of the name that a file has until it is synced and renamed into place.
 pub(super) const TEMPORARY: &[u8] = b".kvcli-watch.new";
+/// The maximum number of files or folders that are synced one by one. For more, the whole file
+/// system is synced once, which also waits for what other programs have written.
+const SINGLE_SYNCS_MAX: usize = 16;
 
 /// The errors which mean that a path cannot be used for a file. Either a file and a folder would
 /// have the same name, or the file system does not accept the name.
@@ -31,9 +31,8 @@ const NAME_REFUSED: [Errno; 8] = [
     Errno::EILSEQ,
 ];
 
-/// The open and locked directory of `watch --into`. All paths are relative to the directory, and
-/// have no part that is empty, `.` or `..`.
-pub(super) struct Folder {
+/// An open directory. All paths are relative to it, and have no part that is empty, `.` or `..`.
+pub(crate) struct Folder {
     root: File,
     /// The folders whose entries have changed since the last `sync`.
     changed: BTreeSet<Vec<u8>>,
@@ -51,71 +50,128 @@ impl Folder {
     /// `WouldBlock` means that another process has locked it.
     pub(super) fn open(path: &Path) -> io::Result<Folder> {
         std::fs::create_dir_all(path)?;
-        let root = File::open(path)?;
-        root.try_lock()?;
-        Ok(Folder { root, changed: BTreeSet::new() })
+        let folder = Folder::open_for_reading(path)?;
+        folder.root.try_lock()?;
+        Ok(folder)
+    }
+
+    /// Opens an existing directory, without a lock.
+    pub(crate) fn open_for_reading(path: &Path) -> io::Result<Folder> {
+        let root = nix::fcntl::open(path, OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
+        Ok(Folder { root: root.into(), changed: BTreeSet::new() })
     }
 
     /// Returns the content of the file at `path`, or `None` if there is no regular file.
     pub(super) fn read(&self, path: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        // Opening a pipe would wait for its writer.
-        let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let opened = self
-            .parent(path, IfMissing::Fail)
-            .and_then(|(parent, name)| openat(&parent, name, flags, Mode::empty()));
-        let mut file = match opened {
-            Ok(file) => File::from(file),
-            Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP | Errno::ENXIO) => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        if !file.metadata()?.is_file() {
-            return Ok(None);
-        }
+        let Some(mut file) = self.file(path)? else { return Ok(None) };
         let mut content = Vec::new();
         file.read_to_end(&mut content)?;
         Ok(Some(content))
     }
 
+    /// Opens the file at `path` for reading. Returns `None` if there is no regular file.
+    pub(crate) fn file(&self, path: &[u8]) -> io::Result<Option<File>> {
+        // Opening a pipe would wait for its writer.
+        let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        let opened = self
+            .parent(path, IfMissing::Fail)
+            .and_then(|(parent, name)| openat(&parent, name, flags, Mode::empty()));
+        let file = match opened {
+            Ok(file) => File::from(file),
+            Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP | Errno::ENXIO) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(file.metadata()?.is_file().then_some(file))
+    }
+
     /// Returns whether a file, folder or link exists at `path`.
     pub(super) fn holds(&self, path: &[u8]) -> io::Result<bool> {
+        Ok(self.stat(path)?.is_some())
+    }
+
+    fn stat(&self, path: &[u8]) -> io::Result<Option<FileStat>> {
         match self
             .parent(path, IfMissing::Fail)
             .and_then(|(parent, name)| fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW))
         {
-            Ok(_) => Ok(true),
-            Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => Ok(false),
+            Ok(stat) => Ok(Some(stat)),
+            Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Creates or replaces a file, and the folders above it. A reader sees the old content or the
-    /// new one. Returns false if the name cannot be used.
-    pub(super) fn write(&mut self, path: &[u8], content: &[u8]) -> io::Result<bool> {
-        let (parent, name) = match self.parent(path, IfMissing::Create) {
-            Err(error) if NAME_REFUSED.contains(&error) => return Ok(false),
-            parent => parent?,
-        };
-        self.remove_temporary()?;
+    /// Creates or replaces files, given as paths and contents, and the folders above them. A reader
+    /// sees the old content of a file or the new one, also after a crash, because all are synced
+    /// before the first is renamed into place. Returns the paths that cannot be used.
+    pub(super) fn write_all<'a>(&mut self, files: &[(&'a [u8], &[u8])]) -> io::Result<Vec<&'a [u8]>> {
+        let names: Vec<Vec<u8>> =
+            (0..files.len()).map(|at| [TEMPORARY, at.to_string().as_bytes()].concat()).collect();
+        let refused = self.write_through(files, &names);
+        if !refused.as_ref().is_ok_and(Vec::is_empty) {
+            names.iter().try_for_each(|name| self.remove_temporary(name))?;
+        }
+        refused
+    }
+
+    /// Writes each file under its temporary name, syncs all, and renames them.
+    fn write_through<'a>(
+        &mut self,
+        files: &[(&'a [u8], &[u8])],
+        temporaries: &[Vec<u8>],
+    ) -> io::Result<Vec<&'a [u8]>> {
+        let are_few = files.len() <= SINGLE_SYNCS_MAX;
+        for ((path, content), temporary) in files.iter().zip(temporaries) {
+            let file = self.prepare(temporary, path, content)?;
+            if are_few {
+                file.sync_all()?;
+            }
+        }
+        if !are_few {
+            syncfs(&self.root)?;
+        }
+        let mut refused = Vec::new();
+        for ((path, _), temporary) in files.iter().zip(temporaries) {
+            match self.rename(temporary, path) {
+                Err(error) if NAME_REFUSED.contains(&error) => refused.push(*path),
+                renamed => renamed?,
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Creates the file `temporary`, with the permissions of the file at `path` if there is one.
+    fn prepare(&self, temporary: &[u8], path: &[u8], content: &[u8]) -> io::Result<File> {
         let is_file = |stat: &FileStat| {
             SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFREG
         };
-        let old = fstatat(&parent, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok().filter(is_file);
-        let mode = if old.is_some() { 0o600 } else { 0o666 };
-        let mut unnamed = UnnamedFile::create_in(&self.root, mode)?;
-        unnamed.write_all(content)?;
-        let file = unnamed.name(OsStr::from_bytes(TEMPORARY))?;
-        let written =
-            old.map_or(Ok(()), |old| copy_access(&old, &file)).and_then(|()| file.sync_all());
-        let renamed = written.and_then(|()| Ok(renameat(&self.root, TEMPORARY, &parent, name)?));
-        if let Err(error) = renamed {
-            self.remove_temporary()?;
-            let is_refused = error
-                .raw_os_error()
-                .is_some_and(|number| NAME_REFUSED.contains(&Errno::from_raw(number)));
-            return if is_refused { Ok(false) } else { Err(error) };
+        let old = self.stat(path)?.filter(is_file);
+        let mode = Mode::from_bits_truncate(if old.is_some() { 0o600 } else { 0o666 });
+        let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
+        self.remove_temporary(temporary)?;
+        let mut file = File::from(openat(&self.root, temporary, flags, mode)?);
+        file.write_all(content)?;
+        if let Some(old) = old {
+            copy_access(&old, &file)?;
         }
+        Ok(file)
+    }
+
+    /// Gives the file `temporary` the name `path`, and creates the folders above it.
+    fn rename(&mut self, temporary: &[u8], path: &[u8]) -> Result<(), Errno> {
+        let (parent, name) = match self.parent(path, IfMissing::Fail) {
+            Err(Errno::ENOENT) => {
+                let mut above = path;
+                while !above.is_empty() {
+                    above = parent_of(above);
+                    self.changed.insert(above.to_vec());
+                }
+                self.parent(path, IfMissing::Create)?
+            }
+            parent => parent?,
+        };
+        renameat(&self.root, temporary, &parent, name)?;
         self.changed.insert(parent_of(path).to_vec());
-        Ok(true)
+        Ok(())
     }
 
     /// Removes a file, and the folders above it that are empty then. Returns those folders. A
@@ -148,7 +204,11 @@ impl Folder {
 
     /// Syncs all folders whose entries have changed.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        for path in std::mem::take(&mut self.changed) {
+        let changed = std::mem::take(&mut self.changed);
+        if changed.len() > SINGLE_SYNCS_MAX {
+            return Ok(syncfs(&self.root)?);
+        }
+        for path in changed {
             match self.folder(&path, IfMissing::Fail) {
                 Ok(folder) => folder.sync_all()?,
                 Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => {} // it has gone meanwhile
@@ -158,9 +218,9 @@ impl Folder {
         Ok(())
     }
 
-    /// Removes the unfinished file of a process that was killed.
-    pub(super) fn remove_temporary(&self) -> io::Result<()> {
-        match unlinkat(&self.root, TEMPORARY, UnlinkatFlags::NoRemoveDir) {
+    /// Removes an unfinished file, if it exists.
+    pub(super) fn remove_temporary(&self, name: &[u8]) -> io::Result<()> {
+        match unlinkat(&self.root, name, UnlinkatFlags::NoRemoveDir) {
             Ok(()) | Err(Errno::ENOENT) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -182,7 +242,6 @@ impl Folder {
             let mut opened = openat(&folder, part, flags, Mode::empty());
             if if_missing == IfMissing::Create && matches!(opened, Err(Errno::ENOENT)) {
                 mkdirat(&folder, part, Mode::from_bits_truncate(0o777))?;
-                fsync(&folder)?;
                 opened = openat(&folder, part, flags, Mode::empty());
             }
             folder = opened?.into();
@@ -211,6 +270,13 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    impl Folder {
+        /// Writes one file, and returns whether its name could be used.
+        fn write(&mut self, path: &[u8], content: &[u8]) -> io::Result<bool> {
+            Ok(self.write_all(&[(path, content)])?.is_empty())
+        }
+    }
 
     #[test]
     fn parent_folders_are_created_with_a_file_and_removed_when_empty() {
@@ -260,7 +326,7 @@ mod tests {
         fs::write(outside.path().join("file"), "outside").unwrap();
         let mut folder = Folder::open(dir.path()).unwrap();
         symlink(outside.path(), dir.path().join("folder")).unwrap();
-        for name in ["link", ".kvcli-watch.new"] {
+        for name in ["link", ".kvcli-watch.new0"] {
             symlink(outside.path().join("file"), dir.path().join(name)).unwrap();
         }
         assert!(

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 
 use clerk::{Change, ChangeKind, KeyRecord};
@@ -74,17 +74,20 @@ impl Mirror {
             io::ErrorKind::WouldBlock => OpenError::InUse,
             _ => error.into(),
         })?;
+        let names = names_in(path)?;
         let list = match List::read(&folder)? {
             Some(list) if list.prefix == prefix => list,
             Some(list) => return Err(OpenError::OtherPrefix(list.prefix)),
-            None if is_empty(path)? => {
+            None if names.iter().all(|name| name.starts_with(TEMPORARY)) => {
                 let list = List { prefix, files: BTreeSet::new() };
                 list.write(&mut folder)?;
                 list
             }
             None => return Err(OpenError::ForeignFiles),
         };
-        folder.remove_temporary()?;
+        for name in names.iter().filter(|name| name.starts_with(TEMPORARY)) {
+            folder.remove_temporary(name)?; // a killed run has left it
+        }
         Ok(Mirror {
             folder,
             list,
@@ -183,19 +186,22 @@ impl Mirror {
             }
         }
         self.write_list()?; // before the files are made
-        for (path, value) in
-            values().filter(|(path, _)| self.list.files.contains(*path)).collect::<Vec<_>>()
-        {
-            let is_equal = self.folder.read(path)?.as_ref() == Some(value);
-            if is_equal || self.folder.write(path, value)? {
-                self.has_changed |= !is_equal;
-                self.checksums.insert(path.clone(), checksum(value));
-                self.skipped.remove(path);
-            } else {
-                self.list.files.remove(path);
-                self.is_list_changed = true;
-                self.skip(path, IN_THE_WAY);
+        let mut outdated = Vec::new();
+        for (path, value) in values().filter(|(path, _)| self.list.files.contains(*path)) {
+            if self.folder.read(path)?.as_ref() != Some(value) {
+                outdated.push((&path[..], &value[..]));
             }
+        }
+        let refused = self.folder.write_all(&outdated)?;
+        self.has_changed |= refused.len() < outdated.len();
+        for path in refused {
+            self.list.files.remove(path);
+            self.is_list_changed = true;
+            self.skip(path, IN_THE_WAY);
+        }
+        for (path, value) in values().filter(|(path, _)| self.list.files.contains(*path)) {
+            self.checksums.insert(path.clone(), checksum(value));
+            self.skipped.remove(path);
         }
         self.write_list()?;
         self.folder.sync()
@@ -260,15 +266,8 @@ impl Mirror {
 /// The new content of files by path, or `None` for a file to remove.
 type Batch = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// Returns whether a directory is empty, apart from the temporary file that a killed first run may
-/// have left.
-fn is_empty(path: &Path) -> io::Result<bool> {
-    for entry in std::fs::read_dir(path)? {
-        if entry?.file_name().as_bytes() != TEMPORARY {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+fn names_in(dir: &Path) -> io::Result<Vec<Vec<u8>>> {
+    std::fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_vec())).collect()
 }
 
 #[cfg(test)]
@@ -407,7 +406,7 @@ mod tests {
         mirror.list.write(&mut mirror.folder).unwrap();
         fs::create_dir(dir.path().join("x")).unwrap();
         fs::remove_file(dir.path().join("a/b")).unwrap();
-        fs::write(dir.path().join(".kvcli-watch.new"), "half a fi").unwrap();
+        fs::write(dir.path().join(".kvcli-watch.new17"), "half a fi").unwrap();
         drop(mirror);
         filled(&dir, &[("c", "1")]);
         assert_eq!(files(dir.path()), "c=1");
