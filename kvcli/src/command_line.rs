@@ -28,6 +28,7 @@ use crate::commands::history::changes::HistoryArgs;
 use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
+use crate::commands::push::PushArgs;
 use crate::commands::usage::UsageArgs;
 use crate::commands::users::UserArgs;
 
@@ -49,6 +50,7 @@ Data:
   scan [PREFIX]        print keys and values in order (also: ls)
   du [PREFIX]          show which keys take the most memory
   watch [PREFIX]       report changes as they happen, or keep files equal to keys
+  push DIR PREFIX      make keys equal to the files of a directory
   dump                 print everything, for load
   load [FILE]          write many keys and values
   backup FILE          save everything in a file, for `kvnode restore`
@@ -327,6 +329,15 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  kvcli watch config/ -o json\n  kvcli watch config/ \
                             --into /etc/app --exec 'systemctl reload app'")]
     Watch(WatchArgs),
+    /// Make the keys that begin with PREFIX equal to the files in DIR. Shows the changes, and asks
+    /// first. With --dry-run, exits 1 if anything differs.
+    ///
+    /// A push overwrites no key that has changed since it looked, and exits 1 instead. Up to 1024
+    /// keys and 1.5 MiB are written atomically. A larger push says so first, and a second run
+    /// finishes it after an interruption.
+    #[command(after_help = "Examples:\n  kvcli push config app/ --dry-run\n  kvcli push config \
+                            app/ --delete --yes")]
+    Push(PushArgs),
     /// Print all keys and values in byte order, as they all were at one point in time, in lines
     /// that `load` reads. Waits for a majority first.
     ///

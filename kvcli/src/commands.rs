@@ -14,6 +14,7 @@ pub(crate) mod locks; // `kvcli lock`
 pub(crate) mod members; // `kvcli member` and `transfer-leader`
 mod plan; // the writes of `revert` and `push`
 pub(crate) mod prefixes; // `delete --prefix`
+pub(crate) mod push; // `kvcli push`
 pub(crate) mod scans; // `kvcli scan`, and reading keys page by page
 pub(crate) mod transactions; // `kvcli txn`
 pub(crate) mod usage; // `kvcli du`
@@ -83,6 +84,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Revert(args) => history::revert::run(&args, settings),
         Command::Compact { oldest } => history::compact(oldest, settings),
         Command::Load(args) => load::load(&args, settings),
+        Command::Push(args) => push::run(&args, settings),
         Command::Backup(args) => backups::run(args, settings),
         Command::Status { watch: false } => status(settings),
         Command::Status { watch: true } => watch_status::run(&mut clerk(settings)?, settings),

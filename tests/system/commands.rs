@@ -7,6 +7,7 @@ mod doctor; // `kvcli doctor`
 mod exit_codes; // every exit code
 mod load_resumed; // a load is resumed while its earlier writes may still arrive
 mod pages; // manual pages and completions
+mod push; // `kvcli push`
 pub(crate) mod readme; // the commands of the README
 mod recipes; // the scripts of docs/guide/recipes.md
 mod supervisor; // the processes of `lock` and `watch --exec`

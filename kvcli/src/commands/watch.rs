@@ -3,8 +3,8 @@
 
 mod command; // the command of `--exec`
 mod event; // the reported events
-mod file_name; // keys that can be files
-mod folder; // the directory of `--into`, and nothing outside it
+pub(super) mod file_name; // keys that can be files
+pub(super) mod folder; // the directory of `--into`, and nothing outside it
 mod into; // `--into`
 mod list; // which files in the directory are ours
 mod mirror; // makes the directory equal to the keys

@@ -79,6 +79,14 @@ fn an_idle_consumer_of_the_queue_recipe_takes_over_the_job_of_a_dead_one() {
 }
 
 #[test]
+fn the_git_recipe_finds_a_difference_and_pushes_it() {
+    assert_eq!(
+        run("Configuration from git", "kvcli push config app/ --dry-run"),
+        "added\tapp/db/host\t\tdb1\\n\nthe cluster differs\n1\ndb1\n"
+    );
+}
+
+#[test]
 fn the_transfer_recipe_does_not_overdraw_an_account() {
     for text in run_both("A transfer", "true") {
         assert_eq!(text, "alice\t30\nbob\t70\n");

@@ -227,14 +227,21 @@ fn a_delete_that_could_not_be_undone_asks_first_on_a_terminal() {
     assert_eq!(text(&cluster, "scan --count"), "0\n");
 }
 
-/// Reverts all keys on a terminal, and runs other commands while the confirmation prompt waits. The
-/// revert must exit with 1.
+/// Reverts all keys like [`during_prompt`].
 fn revert_during(cluster: &Cluster, to: u64, lines: &[&str], answer: &str) -> String {
-    let line = format!(
-        "'{}' --endpoints {} revert --all --to {to}",
-        programs::kvcli().display(),
-        cluster.endpoints()
-    );
+    during_prompt(cluster, &format!("revert --all --to {to}"), lines, answer)
+}
+
+/// Runs `command` on a terminal, and other commands while its confirmation prompt waits. It must
+/// exit with 1. Returns what it prints after the prompt.
+pub(crate) fn during_prompt(
+    cluster: &Cluster,
+    command: &str,
+    lines: &[&str],
+    answer: &str,
+) -> String {
+    let kvcli = programs::kvcli();
+    let line = format!("'{}' --endpoints {} {command}", kvcli.display(), cluster.endpoints());
     let mut script = programs::command("script");
     script.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     script.env("KVCLI_TIMEOUT", LONG_TIMEOUT).env("XDG_STATE_HOME", cluster.path());

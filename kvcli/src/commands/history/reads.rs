@@ -66,15 +66,15 @@ pub(super) fn position_of(
 }
 
 /// A cursor over the records of a range at one log position, with one page in memory.
-pub(super) struct Records<'a> {
-    pub(super) position: Index,
+pub(crate) struct Records<'a> {
+    pub(crate) position: Index,
     page: std::vec::IntoIter<KeyRecord>,
     next: Option<TypedRequest<Page>>,
     settings: &'a Settings,
 }
 
 impl<'a> Records<'a> {
-    pub(super) fn open(read: RangeRead, settings: &'a Settings) -> Result<Records<'a>, Failure> {
+    pub(crate) fn open(read: RangeRead, settings: &'a Settings) -> Result<Records<'a>, Failure> {
         Records::fetch(requests::range(read, false), settings)
     }
 
@@ -92,7 +92,7 @@ impl<'a> Records<'a> {
         Ok(self.page.as_slice())
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<KeyRecord>, Failure> {
+    pub(crate) fn next(&mut self) -> Result<Option<KeyRecord>, Failure> {
         self.fill()?;
         Ok(self.page.next())
     }

@@ -1,14 +1,14 @@
-//! Decides which keys `watch --into` can use as paths of files.
+//! Decides which keys `watch --into` and `push` can use as paths of files.
 
 /// The prefix of the file names that `watch --into` reserves for its own use.
-const RESERVED: &[u8] = b".kvcli-watch";
+pub(crate) const RESERVED: &[u8] = b".kvcli-watch";
 /// The maximum length of a file name on Linux, in bytes.
 const NAME_LEN_MAX: usize = 255;
 /// The maximum length of a relative path, in bytes. It is a little below Linux's limit of 4096.
 const PATH_LEN_MAX: usize = 4000;
 
 /// Returns the reason why `path` cannot name a file in the directory, or `None` if it can.
-pub(super) fn invalid_path_reason(path: &[u8]) -> Option<&'static str> {
+pub(crate) fn invalid_path_reason(path: &[u8]) -> Option<&'static str> {
     let parts = || path.split(|byte| *byte == b'/');
     if path.is_empty() {
         Some("it is only the prefix, so no name is left")
