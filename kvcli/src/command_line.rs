@@ -44,6 +44,7 @@ Data:
   delete KEY           remove a key (also: del, rm)
   cas KEY VALUE        write a value if the key is as expected
   incr KEY [N]         add to a number
+  edit KEY             change a value in your editor
   lease ...            manage leases, whose keys expire unless renewed
   lock NAME ...        run a command while holding a lock
   txn [FILE]           write several keys: all or nothing
@@ -272,6 +273,16 @@ pub(crate) enum Command {
         /// From -2^63 to 2^63-1, as is the sum.
         #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
+    },
+    /// Open the value of KEY in the editor that VISUAL or EDITOR names, and save it unless the key
+    /// has changed meanwhile. Then it exits 1, and says where your edit is.
+    #[command(
+        after_help = "Examples:\n  kvcli edit app/config.json\n  EDITOR='code --wait' kvcli \
+                            edit app/motd"
+    )]
+    Edit {
+        /// Any bytes, at most 64 KiB. A missing key is created.
+        key: OsString,
     },
     /// Grant, renew, end and list leases. Keys that are written with a lease are deleted when it
     /// ends.
@@ -880,6 +891,7 @@ impl Command {
     pub(crate) fn reads_stdin(&self) -> bool {
         match self {
             Command::Load(args) => args.reads_stdin(),
+            Command::Edit { .. } => true, // the editor does
             Command::Txn { file } => file.as_ref().is_none_or(|file| file.as_os_str() == "-"),
             _ => self.write().is_some_and(Write::reads_stdin),
         }

@@ -6,6 +6,7 @@ pub(crate) mod bench; // measures a cluster under load
 pub(crate) mod config; // `kvcli config`
 pub(crate) mod doctor; // `kvcli doctor`
 pub(crate) mod dump; // `kvcli dump`
+mod edit; // `kvcli edit`
 pub(crate) mod history; // reads of the past, and `revert`
 pub(crate) mod leases; // `kvcli lease`
 pub(crate) mod levels; // `kvcli cluster`
@@ -72,6 +73,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Delete(args) => prefixes::delete(&args, settings),
         Command::Cas { expected, lease, write } => cas(expected, lease, write, settings),
         Command::Incr { key, amount } => incr(&key, amount, settings),
+        Command::Edit { key } => edit::run(&key, settings),
         Command::Lease { command } => leases::run(command, settings),
         Command::Lock(args) => locks::run(&args, settings),
         Command::Txn { file } => transactions::run(file.as_deref(), settings),

@@ -4,6 +4,7 @@ mod bad_input; // invalid input is reported, and nothing is lost
 mod bench; // `kvcli bench`, also during a failover
 mod command_line; // wrong command lines
 mod doctor; // `kvcli doctor`
+mod edit; // `kvcli edit`
 mod exit_codes; // every exit code
 mod load_resumed; // a load is resumed while its earlier writes may still arrive
 mod pages; // manual pages and completions

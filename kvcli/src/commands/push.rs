@@ -166,7 +166,8 @@ fn plan(mut files: Files, args: &PushArgs, settings: &Settings) -> Result<Vec<St
     let steps = planner.finish(&format!("from {}", escape(args.dir.as_os_str().as_bytes())))?;
     args.consent.name_all("kept", &kept, settings.mode);
     if unasked > 0 {
-        let note = format!("kept: {} without a file; --delete removes such keys", key_count(unasked));
+        let note =
+            format!("kept: {} without a file; --delete removes such keys", key_count(unasked));
         output::summary(&mut io::stderr(), settings.mode, &note)?;
     }
     Ok(steps)
@@ -182,6 +183,7 @@ fn write(
     if step::batches(steps).count() <= 1 {
         return apply::at_once(steps, &args.command("--dry-run", settings), outcome, settings);
     }
+    output::warn(settings.mode, "if it is interrupted, run it again");
     apply::in_batches(steps, |_, _| Ok(()), outcome, settings).map_err(|why| {
         let again = args.command("--yes", settings);
         let mut next = format!("{}; finish with: {again}", outcome.so_far(steps));

@@ -7,7 +7,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use tests::{Cluster, CommandOutput, effort, host, programs};
+use test_support::effort;
+use tests::{Cluster, CommandOutput, host, programs};
 use wire::limits::VALUE_LEN_MAX;
 
 use crate::keys::history::{add_users, after, document, during_prompt, run, text};
@@ -65,7 +66,10 @@ fn a_push_is_one_transaction_of_the_keys_that_differ_and_can_be_undone() {
 
     text(&cluster, "put app/later 4");
     follow_advice(&cluster, &pushed, "to undo it: ", "--yes");
-    assert_eq!(text(&cluster, "dump"), "app/changed\told\napp/gone\t3\napp/later\t4\napp/same\t1\n");
+    assert_eq!(
+        text(&cluster, "dump"),
+        "app/changed\told\napp/gone\t3\napp/later\t4\napp/same\t1\n"
+    );
 }
 
 #[test]
@@ -77,8 +81,11 @@ fn a_push_removes_keys_only_when_asked_and_only_if_their_file_is_missing() {
     run(&cluster, 0, &format!("push {dir} app/ --yes")).expect_output(&["1 key without a file"]);
     run(&cluster, 0, &format!("push {dir} app/ --dry-run"));
     assert_eq!(text(&cluster, "get app/gone"), "v");
-    run(&cluster, 0, &format!("push {dir} app/ --yes --delete"))
-        .expect_output(&["skipped: out,", "kept: app/local,", "kept: app/out/x,"]);
+    run(&cluster, 0, &format!("push {dir} app/ --yes --delete")).expect_output(&[
+        "skipped: out,",
+        "kept: app/local,",
+        "kept: app/out/x,",
+    ]);
     assert_eq!(text(&cluster, "dump"), "app/a\t1\napp/local\tv\napp/out/x\tv\napple\tv\n");
 }
 
@@ -172,7 +179,17 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn any_files_survive_a_push_and_a_mirror() {
     let names: [&[u8]; 12] = [
-        b"a", b"a.b", b"a b ", b".a", b"..a", b"-a", b"a\n", b"\\", b"\xff", b"\xc3\xa4", b"*",
+        b"a",
+        b"a.b",
+        b"a b ",
+        b".a",
+        b"..a",
+        b"-a",
+        b"a\n",
+        b"\\",
+        b"\xff",
+        b"\xc3\xa4",
+        b"*",
         &[b'x'; 255],
     ];
     let parts: [&[u8]; 8] =

@@ -11,8 +11,8 @@ use cli::escape;
 use serde::Serialize;
 use wire::{Op, TxnBuilder, WriteOutcome};
 
-use super::leases::{LiveLeases, NewLeases};
 use super::Skipped;
+use super::leases::{LiveLeases, NewLeases};
 use super::step::{self, Step};
 use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
@@ -47,7 +47,9 @@ impl Outcome {
     pub(crate) fn report(&self, document: &impl Serialize, mode: Mode) -> Result<(), Failure> {
         output::say(|out| match mode {
             Mode::Json | Mode::Jsonl => output::document(out, document),
-            Mode::Table => writeln!(out, "{} {}", output::key_count(self.written as u64), self.done),
+            Mode::Table => {
+                writeln!(out, "{} {}", output::key_count(self.written as u64), self.done)
+            }
             Mode::Plain | Mode::Raw => writeln!(out, "{}", self.written),
         })
     }

@@ -399,7 +399,11 @@ mod tests {
         assert_eq!(names(&files), "alias/file real/file same");
         assert!(files.contents.values().all(|content| content == b"v"));
         for path in ["out-file", "out-folder/secret", "to-ignored", "broken", "pipe", "real/up/x"] {
-            assert_eq!(files.reason_to_keep(path.as_bytes()), Some("its file is skipped"), "{path}");
+            assert_eq!(
+                files.reason_to_keep(path.as_bytes()),
+                Some("its file is skipped"),
+                "{path}"
+            );
         }
     }
 

@@ -65,7 +65,8 @@ impl Ignored {
     /// Returns whether the nearest file with a rule for `path` ignores it.
     fn matches(&self, path: &Path, is_folder: bool) -> bool {
         let verdict = |folder: &Path| {
-            let found = self.by_folder.get(folder)?.matched(path.strip_prefix(folder).ok()?, is_folder);
+            let found =
+                self.by_folder.get(folder)?.matched(path.strip_prefix(folder).ok()?, is_folder);
             (!found.is_none()).then(|| found.is_ignore())
         };
         path.ancestors().skip(1).find_map(verdict).unwrap_or(false)

@@ -103,7 +103,10 @@ impl Folder {
     /// Creates or replaces files, given as paths and contents, and the folders above them. A reader
     /// sees the old content of a file or the new one, also after a crash, because all are synced
     /// before the first is renamed into place. Returns the paths that cannot be used.
-    pub(super) fn write_all<'a>(&mut self, files: &[(&'a [u8], &[u8])]) -> io::Result<Vec<&'a [u8]>> {
+    pub(super) fn write_all<'a>(
+        &mut self,
+        files: &[(&'a [u8], &[u8])],
+    ) -> io::Result<Vec<&'a [u8]>> {
         let names: Vec<Vec<u8>> =
             (0..files.len()).map(|at| [TEMPORARY, at.to_string().as_bytes()].concat()).collect();
         let refused = self.write_through(files, &names);

@@ -70,7 +70,8 @@ impl Table {
                 let heading = heading(if difference.after.is_some() { '+' } else { '-' }, only);
                 if is_one_line(&only.value) || str::from_utf8(&only.value).is_err() {
                     let room = self.terminal.width.saturating_sub(heading.chars().count() + 2);
-                    return self.row(out, &format!("{heading}  {}", output::cut(&only.value, room)));
+                    return self
+                        .row(out, &format!("{heading}  {}", output::cut(&only.value, room)));
                 }
                 self.row(out, &heading)?;
                 let values = difference.values();
@@ -139,8 +140,11 @@ mod tests {
     use super::*;
 
     fn shown(table: Table, before: Option<&[u8]>, after: Option<&[u8]>) -> String {
-        let record =
-            |value: &[u8]| KeyRecord { key: b"k".into(), value: value.into(), ..Default::default() };
+        let record = |value: &[u8]| KeyRecord {
+            key: b"k".into(),
+            value: value.into(),
+            ..Default::default()
+        };
         let difference = Difference { before: before.map(record), after: after.map(record) };
         let terminal = Terminal { width: 80, height: None, has_colours: false };
         let mut out = Vec::new();
@@ -182,7 +186,8 @@ mod tests {
     #[test]
     fn every_difference_within_a_long_line_is_shown() {
         let filler = "\"größe\":1,".repeat(5000);
-        let text = preview(format!("{{AA{filler}BB{filler}CC}}"), format!("{{X{filler}Y{filler}Z}}"));
+        let text =
+            preview(format!("{{AA{filler}BB{filler}CC}}"), format!("{{X{filler}Y{filler}Z}}"));
         for part in ["{AA\"", ",BB\"", ",CC}\n", "{X\"", ",Y\"", ",Z}\n"] {
             assert!(text.contains(part), "{part}: {text}");
         }
