@@ -1,7 +1,7 @@
 // Finds the lines in which two values differ, for the key browser.
 //
 // Values are strings with one character per byte.
-"use strict";
+
 const SHORT_LEN = 160; // bytes of a line that is shown in full; of a longer one, the differences
 const EXCERPT_LEN = 4096; // bytes that are shown of one difference
 const CONTEXT_LINES = 2; // equal lines around a difference
@@ -73,6 +73,7 @@ function excerpt(sign, index, line, from = 0, to = line.length) {
 
 // Yields a row for each line that differs, and for the equal lines around it. Of a long line that
 // was changed, each difference is a row.
+// biome-ignore lint/correctness/noUnusedVariables: key_browser.js calls it
 function* differingLines(before, after) {
   const [old, now] = [before, after].map(value => value.match(/[^\n]*\n|[^\n]+/g) ?? []);
   const budget = { steps: STEPS };

@@ -2,6 +2,7 @@
 //
 // Keys and values are strings with one character per byte. They come from other users, so they
 // enter the page only as text nodes, after `readable`.
+"use strict";
 const ROWS = 100; // in a table, before "Show more"
 const PREVIEW_LEN = 120, VALUE_LEN = 65536; // bytes of a value in a table, and by itself
 const KEY_LEN = 2048; // two keys of this length, percent-encoded, fit into a request

@@ -10,6 +10,7 @@ const PAGE: &[u8] = concat!(
     include_str!("page.html"),
     "<script>\n",
     include_str!("differences.js"),
+    "</script>\n<script>\n",
     include_str!("key_browser.js"),
     "</script>\n"
 )
