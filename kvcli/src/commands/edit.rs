@@ -88,7 +88,7 @@ pub(crate) fn run(key: &OsStr, settings: &Settings) -> Result<(), Failure> {
         unsaved(why, format!("to save it, unless the key has changed by then: {command}"))
     };
     let value = match (ended, edited) {
-        (Err(why), Ok(value)) if value == original && draft.is_alone() => {
+        (Err(why @ Failure::No(_)), Ok(value)) if value == original && draft.is_alone() => {
             draft.remove();
             return Err(why);
         }

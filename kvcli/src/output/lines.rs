@@ -14,8 +14,8 @@ pub(crate) const SHORT_LEN_MAX: usize = 160;
 const CONTEXT_LINES: usize = 2;
 /// The number of equal bytes that are shown before and after a difference within a long line.
 const CONTEXT_LEN: usize = 24;
-/// The time for comparing two values. After it, the parts that are left count as replaced.
-const SEARCH_TIME_MAX: Duration = Duration::from_millis(500);
+/// The time that comparing two values may take for each of their bytes.
+const SEARCH_TIME_PER_BYTE: Duration = Duration::from_nanos(300);
 
 /// A line of a value with its line feed, or an excerpt of a long line.
 #[derive(Clone, Copy)]
@@ -58,18 +58,24 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Returns about `len_max` bytes as text. Dots stand for the parts that are left out.
+    /// Returns about `len_max` bytes as text, from the start and the end of what is shown. Dots
+    /// stand for the parts that are left out.
     pub(crate) fn text(&self, len_max: usize) -> String {
         let content = self.whole.strip_suffix(b"\n").unwrap_or(self.whole);
-        let wanted_end = self.end.min(content.len());
-        let end = self.excerpt(0..wanted_end.min(self.start.saturating_add(len_max))).end;
+        let end = self.end.min(content.len());
         let before = if self.start > 0 { "..." } else { "" };
-        let after = match end {
-            end if end < wanted_end => format!("... ({} more bytes)", wanted_end - end),
-            end if end < content.len() => "...".to_owned(),
-            _ => String::new(),
-        };
-        format!("{before}{}{after}", visible(&content[self.start..end]))
+        let after = if end < content.len() { "..." } else { "" };
+        if end - self.start <= len_max.saturating_add(CONTEXT_LEN) {
+            return format!("{before}{}{after}", visible(&content[self.start..end]));
+        }
+        let head = self.excerpt(self.start..self.start + len_max / 4 * 3);
+        let tail = self.excerpt(end - len_max / 4..end);
+        format!(
+            "{before}{}... ({} bytes) ...{}{after}",
+            visible(&content[self.start..head.end]),
+            tail.start - head.end,
+            visible(&content[tail.start..end])
+        )
     }
 }
 
@@ -81,9 +87,11 @@ pub(crate) enum Run<'a> {
     Added(Vec<Line<'a>>),
 }
 
-/// Returns the lines that differ, with some equal lines around them.
-pub(crate) fn compare<'a>(before: &'a [u8], after: &'a [u8]) -> Vec<Run<'a>> {
-    let deadline = Instant::now() + SEARCH_TIME_MAX;
+/// Returns the lines that differ, with some equal lines around them. The search for equal parts
+/// takes at most `base_time`, and a time for each byte. What is left then counts as replaced.
+pub(crate) fn compare<'a>(before: &'a [u8], after: &'a [u8], base_time: Duration) -> Vec<Run<'a>> {
+    let len = u32::try_from(before.len() + after.len()).unwrap_or(u32::MAX);
+    let deadline = Instant::now() + base_time + SEARCH_TIME_PER_BYTE * len;
     let split = |value: &'a [u8]| Vec::from_iter(value.split_inclusive(|byte| *byte == b'\n'));
     let old = split(before);
     let new = split(after);
@@ -113,7 +121,8 @@ fn groups<T: Eq + std::hash::Hash>(
     context: usize,
     deadline: Instant,
 ) -> Vec<Vec<DiffOp>> {
-    let ops = capture_diff_slices_deadline(Algorithm::Myers, old, new, Some(deadline));
+    // The other algorithms first hash every item, which takes longer than finding a few edits.
+    let ops = capture_diff_slices_deadline(Algorithm::RawMyers, old, new, Some(deadline));
     group_diff_ops(ops, context)
 }
 
@@ -163,10 +172,12 @@ pub(crate) fn visible(bytes: &[u8]) -> String {
 
 fn is_invisible(character: char) -> bool {
     match character {
-        '\0'..='\x7f' => false,
+        // The soft hyphen, fillers, marks of zero width or of direction, and tags.
+        '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{3164}' | '\u{feff}' => true,
+        '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' => true,
+        '\u{e0000}'..='\u{e0fff}' => true,
         // Combining accents, and variation selectors.
         '\u{300}'..='\u{36f}' | '\u{fe00}'..='\u{fe0f}' => true,
-        // Within a text, `escape_debug` escapes only unprintable characters and unusual spaces.
-        _ => format!(" {character}").escape_debug().count() > 2,
+        _ => character.is_whitespace() && character != ' ',
     }
 }

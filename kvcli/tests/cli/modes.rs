@@ -158,7 +158,7 @@ fn terminals_get_tables_and_pipes_get_raw_bytes() {
         (&["put", "k", "a\x1b\n"], "OK\n", ""),
         (&["append", "k", "b"], "OK\n", ""),
         // The append has run twice: on the terminal and in the pipe.
-        (&["get", "k"], "a\\x1b\\nbb\n", "a\x1b\nbb"),
+        (&["get", "k"], "a\\x1b\nbb\n", "a\x1b\nbb"),
         (&["wait"], "healthy: 1/1 voters, leader n1, term 3, can lose 0\n", ""),
         (&["delete", "k"], "OK\n", ""),
     ];

@@ -148,14 +148,13 @@ fn a_user_can_push_within_its_role_and_namespace_and_keys_keep_the_leases_of_oth
     let mut cluster = Cluster::start(1);
     let token = add_users(&mut cluster);
     after(&cluster, &["user grant app write app/", "put --ttl 1h app/leased old"]);
-    let lease = || document(&cluster, "get app/leased")["lease"].take();
-    let before = lease();
+    let lease = document(&cluster, "get app/leased")["lease"].take();
     let dir = create(&cluster, [("leased", "new"), ("plain", "v")]);
-    run(&cluster, 5, &format!("--token-file {token} push {dir} other/ --yes"));
-    let push = format!("--token-file {token} --namespace app push {dir} --all --yes");
-    assert_eq!(document(&cluster, &push)["pushed"], 2);
+    cluster.kvcli_args = vec![format!("--token-file={token}")];
+    run(&cluster, 5, &format!("push {dir} other/ --yes"));
+    assert_eq!(document(&cluster, &format!("--namespace app push {dir} --all --yes"))["pushed"], 2);
     assert_eq!(text(&cluster, "get app/leased app/plain"), "app/leased\tnew\napp/plain\tv\n");
-    assert!(lease() == before && before != Value::Null);
+    assert!(document(&cluster, "get app/leased")["lease"] == lease && lease != Value::Null);
 }
 
 /// Returns the files below `dir` by their relative paths, without the list of a mirror.

@@ -156,7 +156,7 @@ fn watch_into_fails_for_invalid_file_names_and_refuses_a_foreign_directory() {
 
 #[test]
 fn watch_into_syncs_many_files_together_and_before_it_renames_them() {
-    if host::lacks("strace", "watch_into_syncs_many_files_together_and_before_it_renames_them") {
+    if host::lacks("ptrace", "watch_into_syncs_many_files_together_and_before_it_renames_them") {
         return;
     }
     let cluster = Cluster::start(1);

@@ -9,8 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clerk::ClerkError;
 use cli::escape;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use crate::client::interrupts::{Interrupted, Interrupts, terminating_signals};
 use crate::failure::Failure;
@@ -40,21 +39,19 @@ impl Editor {
         })
     }
 
-    /// Runs the editor on a file, and waits for its end. Ctrl-C on the terminal is the editor's
-    /// business. Other signals are passed on to it.
+    /// Runs the editor on a file, and waits for its end. Ctrl-C on the terminal is left to the
+    /// editor. Other signals end the wait, but not the editor, which may have unsaved changes.
     ///
     /// # Errors
     ///
-    /// `Failure::No` if the editor fails, and `Failure::Interrupted` if a signal was passed on.
+    /// `Failure::No` if the editor fails, and `Failure::Interrupted` after a signal.
     pub(super) fn run(&self, file: &Path, interrupts: &Interrupts) -> Result<(), Failure> {
-        let mut script = self.0.clone();
-        script.push(" \"$@\"");
+        // With a trap, the shell survives Ctrl-C, and does not replace itself by the editor.
+        let mut script = OsString::from("trap : INT QUIT; ");
+        script.extend([&*self.0, " \"$@\"".as_ref()]);
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(script).arg("sh").arg(file);
-        // The editor would inherit blocked signals.
-        let started = interrupts.with_signals_unblocked(|| shell.spawn());
-        let mut child = started.context("cannot run sh").map_err(Failure::Local)?;
-        let mut stopped = None;
+        let mut child = launcher::spawn(shell).context("cannot run sh").map_err(Failure::Local)?;
         let status = loop {
             let ended = child.try_wait().context("cannot wait for the editor");
             let ended = ended.map_err(Failure::Local)?;
@@ -62,24 +59,17 @@ impl Editor {
             match (interrupts.sleep(pause), ended) {
                 (Ok(()), Some(status)) => break status,
                 (Err(Interrupted(signal)), _) if !interrupts.was_typed() => {
-                    stopped = Some(signal);
-                    if ended.is_none() {
-                        // It may have ended just now.
-                        let _ = kill(Pid::from_raw(child.id().cast_signed()), signal);
-                    }
+                    let _ = child.kill().and_then(|()| child.wait()); // it may have ended
+                    let error = ClerkError::NotDone { endpoints: Vec::new() };
+                    return Err(Failure::Interrupted { signal, error, finish: None });
                 }
                 _ => {}
             }
         };
-        if let Some(signal) = stopped {
-            let error = ClerkError::NotDone { endpoints: Vec::new() };
-            return Err(Failure::Interrupted { signal, error, finish: None });
-        }
         if !status.success() {
             let editor = escape(self.0.as_bytes());
-            return Err(Failure::No(format!(
-                "not saved: the editor {editor} has failed ({status})"
-            )));
+            let how = launcher::describe_exit(status);
+            return Err(Failure::No(format!("not saved: the editor {editor} has failed ({how})")));
         }
         Ok(())
     }

@@ -31,7 +31,7 @@ impl List {
     pub(super) fn write(&self, folder: &mut Folder) -> io::Result<()> {
         let texts = [FORMAT, &self.prefix].into_iter().chain(self.files.iter().map(Vec::as_slice));
         let content: Vec<u8> = texts.flat_map(|text| text.iter().copied().chain([0])).collect();
-        folder.write_all(&[(LIST, &content)])?;
+        folder.write_all(&[(LIST, &content[..])])?;
         folder.sync()
     }
 

@@ -2,6 +2,7 @@
 //! lines that differ.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
 use clerk::KeyRecord;
@@ -13,6 +14,8 @@ use crate::output::terminal::Terminal;
 
 /// The number of bytes of one differing line that a terminal shows outside a preview.
 const TERMINAL_LEN_MAX: usize = 4096;
+/// The time that comparing two values may take, however short they are.
+const BASE_TIME: Duration = Duration::from_millis(30);
 
 /// The layout of differences, with the limits of what is shown for one key.
 pub(super) struct Table {
@@ -23,6 +26,7 @@ pub(super) struct Table {
     run_lines_max: usize,
     /// The number of lines after which no further difference is begun.
     key_lines_max: usize,
+    base_time: Duration,
 }
 
 impl Table {
@@ -34,6 +38,7 @@ impl Table {
             line_len_max: if width == usize::MAX { width } else { TERMINAL_LEN_MAX },
             run_lines_max: usize::MAX,
             key_lines_max: usize::MAX,
+            base_time: BASE_TIME,
         }
     }
 
@@ -45,6 +50,7 @@ impl Table {
             line_len_max: 2 * SHORT_LEN_MAX,
             run_lines_max: 8,
             key_lines_max: 30,
+            base_time: BASE_TIME,
         }
     }
 
@@ -86,7 +92,7 @@ impl Table {
     fn lines(&self, out: &mut impl Write, before: &[u8], after: &[u8]) -> io::Result<()> {
         let has_line_feed = before.ends_with(b"\n") || after.ends_with(b"\n");
         let mut shown_count = 0;
-        for run in lines::compare(before, after) {
+        for run in lines::compare(before, after, self.base_time) {
             let (sign, lines, len_max) = match &run {
                 Run::Removed(_) if shown_count >= self.key_lines_max => {
                     return writeln!(out, "    and more differences; --dry-run prints all");
@@ -152,8 +158,13 @@ mod tests {
         String::from_utf8(out).unwrap()
     }
 
+    /// Makes the result independent of the speed of this machine.
+    fn patient(table: Table) -> Table {
+        Table { base_time: Duration::from_secs(3600), ..table }
+    }
+
     fn preview(before: impl AsRef<[u8]>, after: impl AsRef<[u8]>) -> String {
-        shown(Table::preview(), Some(before.as_ref()), Some(after.as_ref()))
+        shown(patient(Table::preview()), Some(before.as_ref()), Some(after.as_ref()))
     }
 
     #[test]
@@ -210,8 +221,15 @@ mod tests {
         assert!(text.contains("+    1  0\\r\n") && text.lines().count() < 20, "{text}");
         let scattered = lines("\n").replace("0\n", "0!\n");
         assert!(preview(lines("\n"), &scattered).lines().count() < 50);
-        let all = shown(Table::full(), Some(lines("\n").as_bytes()), Some(scattered.as_bytes()));
+        let all =
+            shown(patient(Table::full()), Some(lines("\n").as_bytes()), Some(scattered.as_bytes()));
         assert_eq!(all.matches('!').count(), 100);
+    }
+
+    #[test]
+    fn a_line_that_is_replaced_as_a_whole_is_shown_with_both_ends() {
+        let text = preview("short", format!("first{}last", "é".repeat(5000)));
+        assert!(text.contains("firsté") && text.ends_with("élast\n") && text.len() < 500, "{text}");
     }
 
     #[test]
@@ -221,7 +239,7 @@ mod tests {
         for alphabet in [&b"ab"[..], b"ab\n", b"a\n", b"\n\n\n\n\n\n\n\na"] {
             let mut value =
                 || Vec::from_iter((0..VALUE_LEN_MAX).map(|_| *random.choice(alphabet).unwrap()));
-            assert!(preview(value(), value()).len() < 20_000);
+            assert!(shown(Table::preview(), Some(&value()), Some(&value())).len() < 20_000);
         }
     }
 
