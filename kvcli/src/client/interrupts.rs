@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::failure::Failure;
@@ -19,8 +19,11 @@ use crate::failure::Failure;
 pub(crate) struct Interrupted(pub(crate) Signal);
 
 /// A guard that blocks some signals and receives them through a signalfd, until it is dropped.
+/// Guards can be nested.
 pub(crate) struct Interrupts {
     signals: SigSet,
+    /// Those of the signals that no outer guard has blocked.
+    own: SigSet,
     descriptor: SignalFd,
     last: Cell<Option<Signal>>,
     is_typed: Cell<bool>,
@@ -40,17 +43,20 @@ impl Interrupts {
     /// `Failure::Local` if the signals cannot be blocked or the signalfd cannot be created.
     pub(crate) fn of(caught: &[Signal]) -> Result<Interrupts, Failure> {
         let signals: SigSet = caught.iter().copied().collect();
-        signals.thread_block().context("cannot block a signal").map_err(Failure::Local)?;
+        let outer = signals.thread_swap_mask(SigmaskHow::SIG_BLOCK);
+        let outer = outer.context("cannot block a signal").map_err(Failure::Local)?;
+        let own: SigSet = signals.iter().filter(|signal| !outer.contains(*signal)).collect();
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         match SignalFd::with_flags(&signals, flags).context("cannot read signals") {
             Ok(descriptor) => Ok(Interrupts {
                 signals,
+                own,
                 descriptor,
                 last: Cell::new(None),
                 is_typed: Cell::new(false),
             }),
             Err(error) => {
-                let _ = signals.thread_unblock();
+                let _ = own.thread_unblock();
                 Err(Failure::Local(error))
             }
         }
@@ -124,7 +130,7 @@ impl AsFd for Interrupts {
 
 impl Drop for Interrupts {
     fn drop(&mut self) {
-        let _ = self.signals.thread_unblock(); // cannot fail, since it was blocked
+        let _ = self.own.thread_unblock(); // cannot fail, since it was blocked
     }
 }
 
@@ -140,4 +146,19 @@ fn is_ignored(signal: Signal) -> bool {
     let ours = procfs::process::Process::myself().and_then(|process| process.stat());
     // Bit 0 of the mask stands for signal 1.
     ours.is_ok_and(|stat| stat.sigignore >> (signal as u64 - 1) & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_stays_blocked_until_the_outermost_guard_is_dropped() {
+        let is_blocked = || SigSet::thread_get_mask().unwrap().contains(Signal::SIGTERM);
+        let outer = Interrupts::catch().unwrap();
+        drop(Interrupts::catch().unwrap());
+        assert!(is_blocked());
+        drop(outer);
+        assert!(!is_blocked());
+    }
 }

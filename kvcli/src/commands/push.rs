@@ -24,6 +24,7 @@ use super::plan::apply::{self, Outcome};
 use super::plan::step::{self, Step};
 use super::plan::{Consent, Planner, Skipped};
 use super::{history, prefixes, stored_key};
+use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, command_line};
 use crate::failure::Failure;
@@ -120,6 +121,8 @@ pub(crate) fn run(args: &PushArgs, settings: &Settings) -> Result<(), Failure> {
             count => Err(Failure::No(format!("a push would change {}", key_count(count)))),
         };
     }
+    // A signal between two requests ends the next one, so that the progress is reported.
+    let _interrupts = Interrupts::catch()?;
     let mut outcome = Outcome::new("pushed", Skipped::default());
     write(&steps, &mut outcome, args, settings)?;
     report(&outcome, args, settings)
@@ -183,7 +186,6 @@ fn write(
     if step::batches(steps).count() <= 1 {
         return apply::at_once(steps, &args.command("--dry-run", settings), outcome, settings);
     }
-    output::warn(settings.mode, "if it is interrupted, run it again");
     apply::in_batches(steps, |_, _| Ok(()), outcome, settings).map_err(|why| {
         let again = args.command("--yes", settings);
         let mut next = format!("{}; finish with: {again}", outcome.so_far(steps));

@@ -143,6 +143,29 @@ fn a_large_push_says_that_it_is_not_atomic_and_takes_few_transactions() {
     assert_eq!(text(&cluster, "scan --count"), "0\n");
 }
 
+/// `strace` sends the signal just before a request, and before a later one in each round.
+#[test]
+fn an_interrupted_push_says_how_to_finish_and_how_to_undo_it() {
+    if host::lacks("ptrace", "an_interrupted_push_says_how_to_finish_and_how_to_undo_it") {
+        return;
+    }
+    let cluster = Cluster::start(1);
+    let dir = create(&cluster, numbered(4100, "v"));
+    let interrupted = (1..50).find_map(|call| {
+        let strace = format!("strace -o /dev/null -e inject=signalfd4:signal=TERM:when={call}");
+        let endpoints = cluster.endpoints();
+        let line = format!("{strace} kvcli --endpoints {endpoints} push {dir} p/ --yes");
+        let ran = CommandOutput::run(programs::bash(&line), b"").expect_code(143);
+        ran.stderr.contains("to undo it").then_some(ran)
+    });
+    let interrupted = interrupted.expect("a signal after the first transaction");
+    follow_advice(&cluster, &interrupted, "finish with: ", "");
+    assert_eq!(text(&cluster, "scan --count"), "4100\n");
+    follow_advice(&cluster, &interrupted, "to undo it: ", "--yes");
+    let left: u32 = text(&cluster, "scan --count").trim().parse().expect("a number");
+    assert!(left <= 1024, "at most the unknown outcome of an earlier round is left: {left}");
+}
+
 #[test]
 fn a_user_can_push_within_its_role_and_namespace_and_keys_keep_the_leases_of_others() {
     let mut cluster = Cluster::start(1);

@@ -16,7 +16,7 @@ use nix::unistd::{UnlinkatFlags, syncfs, unlinkat};
 pub(super) const TEMPORARY: &[u8] = b".kvcli-watch.new";
 /// The maximum number of files or folders that are synced one by one. For more, the whole file
 /// system is synced once, which also waits for what other programs have written.
-const SINGLE_SYNCS_MAX: usize = 16;
+const SINGLE_SYNCS_MAX: usize = 8;
 
 /// The errors which mean that a path cannot be used for a file. Either a file and a folder would
 /// have the same name, or the file system does not accept the name.
