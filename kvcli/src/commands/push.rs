@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use clerk::{KeyRecord, RangeRead};
+use clerk::{Index, KeyRecord, RangeRead};
 use cli::escape;
 use cli::words::quote;
 use serde::Serialize;
@@ -83,6 +83,16 @@ impl PushArgs {
         let flags = String::from_iter(flags.iter().filter(|flag| flag.0).map(|flag| flag.1));
         command_line(settings, &format!("push {option}{flags} {dir}{prefix}"))
     }
+
+    /// Returns the command line that reverts the keys of this push, given the options for its span.
+    fn revert_command(&self, span: &str, settings: &Settings) -> String {
+        command_line(settings, &format!("revert {span} {}", self.keys_option()))
+    }
+
+    /// Returns the option with which `revert` and `delete` select the keys of this push.
+    fn keys_option(&self) -> String {
+        prefixes::option(self.prefix(), self.all, "push").unwrap_or_default()
+    }
 }
 
 #[derive(Serialize)]
@@ -108,13 +118,15 @@ pub(crate) fn run(args: &PushArgs, settings: &Settings) -> Result<(), Failure> {
         let dir = escape(args.dir.as_os_str().as_bytes());
         let message = format!("{dir} has no files, or only ignored ones");
         if args.delete {
-            let keys = prefixes::option(args.prefix(), args.all, "delete")?;
-            let delete = command_line(settings, &format!("delete {keys}"));
+            let delete = command_line(settings, &format!("delete {}", args.keys_option()));
             return Err(Failure::Usage(format!("{message}. To remove all keys: {delete}")));
         }
         output::warn(settings.mode, &message);
     }
-    let steps = plan(files, args, settings)?;
+    let keys = RangeRead::prefix(settings.namespace.key(args.prefix()));
+    let present = Records::open(keys, settings)?;
+    let seen_at = present.position;
+    let steps = plan(files, present, args, settings)?;
     if !args.consent.ask("push", &steps, settings.mode)? {
         return match steps.len() as u64 {
             0 => Ok(()),
@@ -124,12 +136,17 @@ pub(crate) fn run(args: &PushArgs, settings: &Settings) -> Result<(), Failure> {
     // A signal between two requests ends the next one, so that the progress is reported.
     let _interrupts = Interrupts::catch()?;
     let mut outcome = Outcome::new("pushed", Skipped::default());
-    write(&steps, &mut outcome, args, settings)?;
+    write(&steps, seen_at, &mut outcome, args, settings)?;
     report(&outcome, args, settings)
 }
 
 /// Compares the files with the present keys, and prints the plan.
-fn plan(mut files: Files, args: &PushArgs, settings: &Settings) -> Result<Vec<Step>, Failure> {
+fn plan(
+    mut files: Files,
+    mut present: Records<'_>,
+    args: &PushArgs,
+    settings: &Settings,
+) -> Result<Vec<Step>, Failure> {
     let prefix = args.prefix();
     let mut wanted = Vec::new();
     for (path, value) in files.take_contents() {
@@ -138,7 +155,6 @@ fn plan(mut files: Files, args: &PushArgs, settings: &Settings) -> Result<Vec<St
         wanted.push(KeyRecord { key, value, ..KeyRecord::default() });
     }
     let mut wanted = wanted.into_iter().peekable();
-    let mut present = Records::open(RangeRead::prefix(settings.namespace.key(prefix)), settings)?;
     let mut planner = Planner::new(present.position, args.consent, settings);
     let mut kept = Vec::new();
     let mut unasked = 0;
@@ -176,9 +192,10 @@ fn plan(mut files: Files, args: &PushArgs, settings: &Settings) -> Result<Vec<St
     Ok(steps)
 }
 
-/// Applies the steps, in one transaction if they fit.
+/// Applies the steps, in one transaction if they fit. `seen_at` is the position of the plan.
 fn write(
     steps: &[Step],
+    seen_at: Index,
     outcome: &mut Outcome,
     args: &PushArgs,
     settings: &Settings,
@@ -188,26 +205,12 @@ fn write(
     }
     apply::in_batches(steps, |_, _| Ok(()), outcome, settings).map_err(|why| {
         let again = args.command("--yes", settings);
-        let mut next = format!("{}; finish with: {again}", outcome.so_far(steps));
         // The last transaction may have run, so the end of the push is not known.
-        if let Some(undo) = undo_command(outcome, "", args, settings) {
-            next += &format!("\nto undo it: {undo}");
-        }
+        let before = outcome.first.map_or(seen_at, Index::prev);
+        let undo = args.revert_command(&format!("--to {}", before.0), settings);
+        let next = format!("{}; finish with: {again}\nto undo it: {undo}", outcome.so_far(steps));
         Failure::Unfinished { why: why.into(), next }
     })
-}
-
-/// Returns the `revert` command that undoes the push, or `None` if nothing was written. `until` has
-/// the option for the end of the push.
-fn undo_command(
-    outcome: &Outcome,
-    until: &str,
-    args: &PushArgs,
-    settings: &Settings,
-) -> Option<String> {
-    let before = outcome.first?.prev().0;
-    let keys = prefixes::option(args.prefix(), args.all, "revert").ok()?;
-    Some(command_line(settings, &format!("revert --to {before}{until} {keys}")))
 }
 
 /// Prints the result, and how to undo it. Fails if a key was skipped.
@@ -216,8 +219,9 @@ fn report(outcome: &Outcome, args: &PushArgs, settings: &Settings) -> Result<(),
     let is_final = outcome
         .first
         .is_some_and(|first| history::can_undo(args.prefix(), first, settings) == Some(false));
-    let until = format!(" --until {}", position.unwrap_or_default());
-    let undo = undo_command(outcome, &until, args, settings).filter(|_| !is_final);
+    let undo = outcome.first.zip(position).filter(|_| !is_final).map(|(first, last)| {
+        args.revert_command(&format!("--to {} --until {last}", first.prev().0), settings)
+    });
     // A key whose lease has ended is gone, so that is a change, too.
     let conflicts = outcome.skipped.conflicts + outcome.skipped.expired;
     let pushed = Pushed { pushed: outcome.written, conflicts, position, undo };

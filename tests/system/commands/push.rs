@@ -150,7 +150,7 @@ fn an_interrupted_push_says_how_to_finish_and_how_to_undo_it() {
         return;
     }
     let cluster = Cluster::start(1);
-    let dir = create(&cluster, numbered(4100, "v"));
+    let dir = create(&cluster, numbered(1100, "v"));
     let interrupted = (1..50).find_map(|call| {
         let strace = format!("strace -o /dev/null -e inject=signalfd4:signal=TERM:when={call}");
         let endpoints = cluster.endpoints();
@@ -158,12 +158,11 @@ fn an_interrupted_push_says_how_to_finish_and_how_to_undo_it() {
         let ran = CommandOutput::run(programs::bash(&line), b"").expect_code(143);
         ran.stderr.contains("to undo it").then_some(ran)
     });
-    let interrupted = interrupted.expect("a signal after the first transaction");
+    let interrupted = interrupted.expect("a signal before a transaction");
     follow_advice(&cluster, &interrupted, "finish with: ", "");
-    assert_eq!(text(&cluster, "scan --count"), "4100\n");
+    assert_eq!(text(&cluster, "scan --count"), "1100\n");
     follow_advice(&cluster, &interrupted, "to undo it: ", "--yes");
-    let left: u32 = text(&cluster, "scan --count").trim().parse().expect("a number");
-    assert!(left <= 1024, "at most the unknown outcome of an earlier round is left: {left}");
+    assert_eq!(text(&cluster, "scan --count"), "0\n");
 }
 
 #[test]
