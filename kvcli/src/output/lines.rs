@@ -103,7 +103,7 @@ pub(crate) fn compare<'a>(before: &'a [u8], after: &'a [u8], base_time: Duration
             runs.push(Run::Equal(added));
             continue;
         }
-        // The first long line that was removed is compared with the first that was added, and so on.
+        // Long lines are compared in pairs, in the order in which they were removed and added.
         let pairs =
             removed.iter().filter(|it| it.is_long()).zip(added.iter().filter(|it| it.is_long()));
         let (of_removed, of_added) = pairs.map(|(old, new)| excerpts(*old, *new, deadline)).unzip();

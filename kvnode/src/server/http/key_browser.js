@@ -170,10 +170,11 @@ function record(line, download) {
 
 // The lines in which two values differ. Spaces at the end of a line are escaped, too.
 function comparison(before, after) {
+  const hasFeed = before.endsWith("\n") || after.endsWith("\n");
   function row({ sign, place, raw, isStart, isEnd }) {
-    const text = readable(raw.replace(/\n$/, ""))
-      .replace(/ +/g, (spaces, at, all) => at + spaces.length < all.length ? spaces : hex(spaces, "\\x"));
-    const lacksFeed = sign && isEnd && !raw.endsWith("\n") && [before, after].some(it => it.endsWith("\n"));
+    const line = readable(raw.replace(/\n$/, "")), trimmed = line.trimEnd();
+    const text = trimmed + hex(line.slice(trimmed.length), "\\x");
+    const lacksFeed = hasFeed && sign && isEnd && !raw.endsWith("\n");
     const shown = box("span", `data wrapped ${{ "-": "bad", "+": "good" }[sign] ?? "dim"}`,
       `${isStart ? "" : "…"}${text}${isEnd ? "" : "…"}`,
       lacksFeed ? element("span", " (no line feed at the end)", "dim") : "");
