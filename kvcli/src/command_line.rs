@@ -29,6 +29,7 @@ use crate::commands::history::changes::HistoryArgs;
 use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
+use crate::commands::push::PushArgs;
 use crate::commands::usage::UsageArgs;
 use crate::commands::users::UserArgs;
 
@@ -44,12 +45,14 @@ Data:
   delete KEY           remove a key (also: del, rm)
   cas KEY VALUE        write a value if the key is as expected
   incr KEY [N]         add to a number
+  edit KEY             change a value in your editor
   lease ...            manage leases, whose keys expire unless renewed
   lock NAME ...        run a command while holding a lock
   txn [FILE]           write several keys: all or nothing
   scan [PREFIX]        print keys and values in order (also: ls)
   du [PREFIX]          show which keys take the most memory
   watch [PREFIX]       report changes as they happen, or keep files equal to keys
+  push DIR PREFIX      make keys equal to the files of a directory
   dump [PREFIX]        print keys and values, for load
   load [FILE]          write many keys and values
   backup FILE          save everything in a file, for `kvnode restore`
@@ -272,6 +275,16 @@ pub(crate) enum Command {
         #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
     },
+    /// Open the value of KEY in the editor that VISUAL or EDITOR names, and save it unless the key
+    /// has changed meanwhile. Then it exits 1, and says where your edit is.
+    #[command(
+        after_help = "Examples:\n  kvcli edit app/config.json\n  EDITOR='code --wait' kvcli \
+                            edit app/motd"
+    )]
+    Edit {
+        /// Any bytes, at most 64 KiB. A missing key is created.
+        key: OsString,
+    },
     /// Grant, renew, end and list leases. Keys that are written with a lease are deleted when it
     /// ends.
     ///
@@ -328,6 +341,15 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  kvcli watch config/ -o json\n  kvcli watch config/ \
                             --into /etc/app --exec 'systemctl reload app'")]
     Watch(WatchArgs),
+    /// Make the keys that begin with PREFIX equal to the files in DIR. Shows the changes, and asks
+    /// first. With --dry-run, exits 1 if anything differs.
+    ///
+    /// A push overwrites no key that has changed since it looked, and exits 1 instead. Up to 1024
+    /// keys and 1.5 MiB are written atomically. A larger push says so first, and a second run
+    /// finishes it after an interruption.
+    #[command(after_help = "Examples:\n  kvcli push config app/ --dry-run\n  kvcli push config \
+                            app/ --delete --yes")]
+    Push(PushArgs),
     /// Print keys and values in byte order, as they all were at one point in time, in lines
     /// that `load` reads. Waits for a majority first.
     ///
@@ -862,6 +884,7 @@ impl Command {
     pub(crate) fn reads_stdin(&self) -> bool {
         match self {
             Command::Load(args) => args.reads_stdin(),
+            Command::Edit { .. } => true, // the editor does
             Command::Txn { file } => file.as_ref().is_none_or(|file| file.as_os_str() == "-"),
             _ => self.write().is_some_and(Write::reads_stdin),
         }

@@ -6,13 +6,16 @@ pub(crate) mod bench; // measures a cluster under load
 pub(crate) mod config; // `kvcli config`
 pub(crate) mod doctor; // `kvcli doctor`
 pub(crate) mod dump; // `kvcli dump`
+mod edit; // `kvcli edit`
 pub(crate) mod history; // reads of the past, and `revert`
 pub(crate) mod leases; // `kvcli lease`
 pub(crate) mod levels; // `kvcli cluster`
 pub(crate) mod load; // `kvcli load`
 pub(crate) mod locks; // `kvcli lock`
 pub(crate) mod members; // `kvcli member` and `transfer-leader`
+mod plan; // the writes of `revert` and `push`
 pub(crate) mod prefixes; // `delete --prefix`
+pub(crate) mod push; // `kvcli push`
 pub(crate) mod scans; // `kvcli scan`, and reading keys page by page
 pub(crate) mod transactions; // `kvcli txn`
 pub(crate) mod usage; // `kvcli du`
@@ -70,6 +73,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Delete(args) => prefixes::delete(&args, settings),
         Command::Cas { expected, lease, write } => cas(expected, lease, write, settings),
         Command::Incr { key, amount } => incr(&key, amount, settings),
+        Command::Edit { key } => edit::run(&key, settings),
         Command::Lease { command } => leases::run(command, settings),
         Command::Lock(args) => locks::run(&args, settings),
         Command::Txn { file } => transactions::run(file.as_deref(), settings),
@@ -82,6 +86,7 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
         Command::Revert(args) => history::revert::run(&args, settings),
         Command::Compact { oldest } => history::compact(oldest, settings),
         Command::Load(args) => load::load(&args, settings),
+        Command::Push(args) => push::run(&args, settings),
         Command::Backup(args) => backups::run(args, settings),
         Command::Status { watch: false } => status(settings),
         Command::Status { watch: true } => watch_status::run(&mut clerk(settings)?, settings),

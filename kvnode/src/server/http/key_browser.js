@@ -168,6 +168,22 @@ function record(line, download) {
   ];
 }
 
+// The lines in which two values differ. Spaces at the end of a line are escaped, too.
+function comparison(before, after) {
+  const hasFeed = before.endsWith("\n") || after.endsWith("\n");
+  function row({ sign, place, raw, isStart, isEnd }) {
+    const line = readable(raw.replace(/\n$/, "")), trimmed = line.trimEnd();
+    const text = trimmed + hex(line.slice(trimmed.length), "\\x");
+    const lacksFeed = hasFeed && sign && isEnd && !raw.endsWith("\n");
+    const shown = box("span", `data wrapped ${{ "-": "bad", "+": "good" }[sign] ?? "dim"}`,
+      `${isStart ? "" : "…"}${text}${isEnd ? "" : "…"}`,
+      lacksFeed ? element("span", " (no line feed at the end)", "dim") : "");
+    return [place, sign, shown];
+  }
+  const rows = each(differingLines(before, after), row);
+  return table(["Line", "", "Text"], rows, "The value is the same as before.");
+}
+
 async function keyView({ key = "", at }) {
   const read = async (at, cut) => (await lines("/kv/", { prefix: key, limit: 1, at, cut }))
     .find(line => field(line, "key") === key);
@@ -188,8 +204,18 @@ async function keyView({ key = "", at }) {
   const changes = await lines("/history", { key, cut: PREVIEW_LEN }).then(found =>
     table(titles, each(found.reverse(), row), "The history has no change of this key."), failure);
   const present = line ? record(line, download) : [note("There is no such key.")];
+  async function lastChange() {
+    const whole = line.length ? read(line.modified) : line;
+    const [before, after] = await Promise.all([read(line.modified - 1), whole]);
+    return comparison(field(before, "value"), field(after, "value"));
+  }
+  const unknown = error => note(`The earlier value cannot be read: ${error.message}`);
+  const changed = line?.writes > 1
+    ? [[element("h2", `Changed at position ${line.modified}`), await lastChange().catch(unknown)]]
+    : [];
   return [
     [path(key, at), past(at, "key", { key }), ...present],
+    ...changed,
     [element("h2", "History"), changes],
   ];
 }
