@@ -71,6 +71,11 @@ pub(crate) struct Unsettled {
     pub(crate) reads_stdin: bool,
 }
 
+/// Escapes each line of advice, whose keys and paths are quoted already.
+fn printable_lines(advice: &str) -> String {
+    Vec::from_iter(advice.lines().map(one_line)).join("\n")
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         Failure::Output(error)
@@ -95,7 +100,7 @@ impl Failure {
             return format!("{}\n{outcomes}", why.text());
         }
         if let Failure::Unfinished { why, next } = self {
-            return format!("{}\n{}", why.text(), printable_message(next));
+            return format!("{}\n{}", why.text(), printable_lines(next));
         }
         let mut text = format!("kvcli: {}", printable_message(&self.message()));
         let (error, finish, hint) = match self {
@@ -127,7 +132,7 @@ impl Failure {
             let _ = write!(text, "\n  {}", escape(line.as_bytes()));
         }
         if let Some(hint) = hint {
-            text.extend(hint.lines().flat_map(|line| ["\n".to_owned(), one_line(line)]));
+            let _ = write!(text, "\n{}", printable_lines(hint));
         }
         if let Some(finish) = finish {
             let _ = write!(text, "\nfinish safely with: {finish}");

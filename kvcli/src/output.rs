@@ -38,6 +38,13 @@ pub(crate) fn written(out: &mut impl Write, mode: Mode, written: &Written) -> io
     }
 }
 
+impl Mode {
+    /// Returns a key or a value as one field of a line, for people or for a script.
+    pub(crate) fn escape(self, bytes: &[u8]) -> String {
+        if self == Mode::Table { escape(bytes) } else { cli::escape_controls(bytes) }
+    }
+}
+
 /// Prints the value that a get has found, if any.
 pub(crate) fn reading(
     out: &mut impl Write,
@@ -52,7 +59,7 @@ pub(crate) fn reading(
             let text = value.value.strip_suffix(b"\n").unwrap_or(&value.value);
             text.split(|byte| *byte == b'\n').try_for_each(|line| writeln!(out, "{}", escape(line)))
         }
-        Mode::Table | Mode::Plain => writeln!(out, "{}", escape(&value.value)),
+        Mode::Table | Mode::Plain => writeln!(out, "{}", mode.escape(&value.value)),
         Mode::Json | Mode::Jsonl => {
             let pair = json::Pair::new(key, Some(&value.value));
             document(out, &json::Item::new(pair, value, Some(reading.position)))
@@ -231,10 +238,10 @@ impl Items {
         match self.mode {
             Mode::Table => self.rows(out, items),
             Mode::Plain | Mode::Raw if self.keys_only => {
-                items.iter().try_for_each(|item| writeln!(out, "{}", escape(&item.key)))
+                items.iter().try_for_each(|item| writeln!(out, "{}", self.mode.escape(&item.key)))
             }
             Mode::Plain | Mode::Raw => items.iter().try_for_each(|item| {
-                writeln!(out, "{}\t{}", escape(&item.key), escape(&item.value))
+                writeln!(out, "{}\t{}", self.mode.escape(&item.key), self.mode.escape(&item.value))
             }),
             Mode::Json | Mode::Jsonl => items.iter().try_for_each(|item| {
                 let pair = json::Pair::of(item, self.keys_only);

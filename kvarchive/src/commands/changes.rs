@@ -173,6 +173,7 @@ impl Printer {
         value: &[u8],
     ) -> io::Result<()> {
         self.row_count += 1;
+        let escape = if self.is_terminal { escape } else { cli::escape_controls };
         let value = match value.split_at_checked(SHOWN_VALUE_LEN_MAX) {
             Some((beginning, [_, ..])) if self.is_terminal => escape(beginning) + "...",
             _ => escape(value),

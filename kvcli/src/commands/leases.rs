@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clerk::ClerkError;
 use clerk::internal::{KeepAlive, ListPage, requests, since_boot};
-use cli::escape;
 use documents::{Granted, ListedLease};
 use wire::{LeaseId, LeaseOp, Op, WriteError};
 
@@ -134,7 +133,7 @@ fn keys(lease: LeaseId, settings: &Settings) -> Result<(), Failure> {
         say(|out| {
             page.keys.iter().try_for_each(|key| match settings.mode {
                 Mode::Json | Mode::Jsonl => document(out, &output::json::Pair::new(key, None)),
-                _ => writeln!(out, "{}", escape(key)),
+                _ => writeln!(out, "{}", settings.mode.escape(key)),
             })
         })?;
         from = page.rest;

@@ -282,7 +282,7 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
         let kind = if claim.shared { "shared" } else { "exclusive" };
         let [user, host, since] = holder::Holder::of(claim).cells();
         [
-            escape(&claim.name),
+            settings.mode.escape(&claim.name),
             claim.token.0.to_string(),
             state.into(),
             kind.into(),

@@ -10,7 +10,6 @@ use clap::Args;
 use clerk::internal::requests;
 use clerk::{KeyRecord, RangeRead};
 use cli::Progress;
-use cli::escape;
 use serde::Serialize;
 use wire::limits::{KEY_BYTES, LEASED_KEY_BYTES};
 
@@ -102,7 +101,7 @@ fn print(groups: &BTreeSet<Group>, mode: Mode) -> Result<(), Failure> {
     for &Group { bytes: Reverse(bytes), ref name, keys } in groups {
         lines.push(Line { name: json::Pair::new(name, None), bytes, keys });
         let memory = if mode == Mode::Table { size(bytes) } else { bytes.to_string() };
-        rows.push([memory, keys.to_string(), escape(name)]);
+        rows.push([memory, keys.to_string(), mode.escape(name)]);
     }
     say(|out| output::list(out, mode, &lines, ["MEMORY", "KEYS", "NAME"], rows.into_iter()))
 }

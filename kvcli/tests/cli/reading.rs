@@ -20,6 +20,14 @@ fn node_with(keys: &[&str]) -> Fake {
 }
 
 #[test]
+fn invisible_characters_are_escaped_for_people_but_not_for_scripts() {
+    let node = Fake::new(Behaviour::Serves);
+    node.store([("a\u{a0}b".into(), "\u{2764}\u{fe0f}".into())]);
+    assert_eq!(run_at(&[&node], ["scan"]).expect(0).text(), "a\u{a0}b\t\u{2764}\u{fe0f}\n");
+    assert!(run_at(&[&node], ["scan", "-o", "table"]).expect(0).text().contains(r"a\xc2\xa0b"));
+}
+
+#[test]
 fn a_scan_prints_the_requested_range_in_order_across_pages() {
     let node = node_with(&["a", "b1", "b2", "b3", "b4", "b5", "c"]);
     let cases: [(&[&str], &str); 8] = [

@@ -6,6 +6,12 @@ pub fn escape(bytes: &[u8]) -> String {
     escape_where(bytes, |c| c == '\\' || is_unprintable(c))
 }
 
+/// Escapes `bytes` as [`escape`] does, but for a script, which needs invisible characters such as
+/// no-break spaces and the joiners of emoji as they are.
+pub fn escape_controls(bytes: &[u8]) -> String {
+    escape_where(bytes, |c| c == '\\' || c.is_control())
+}
+
 /// Escapes the unprintable characters of `text` as [`escape`] does. Backslashes stay, because parts
 /// of the text may be escaped already.
 pub fn one_line(text: &str) -> String {

@@ -176,15 +176,15 @@ impl Printer<'_> {
         let time = row.time(self.mode).unwrap_or("-".into());
         let age = row.age_ms.map_or("-".into(), output::rough_time);
         let event = row.event.to_owned();
-        let key = self.is_prefix.then(|| escape(&row.key));
-        let value = |width| output::cut(row.value.as_deref().unwrap_or_default(), width);
+        let key = self.is_prefix.then(|| self.mode.escape(&row.key));
+        let value = row.value.as_deref().unwrap_or_default();
         if self.mode != Mode::Table {
-            let mut cells = vec![position, age, event, version, value(usize::MAX), time];
+            let mut cells = vec![position, age, event, version, self.mode.escape(value), time];
             cells.extend(key);
             return writeln!(self.out, "{}", cells.join("\t"));
         }
         let other_columns = FIXED_COLUMNS_WIDTH + key.as_ref().map_or(0, String::len);
-        let value = value(output::line_width().saturating_sub(other_columns));
+        let value = output::cut(value, output::line_width().saturating_sub(other_columns));
         self.table.push(
             [position, time, age, event].into_iter().chain(key).chain([version, value]).collect(),
         );

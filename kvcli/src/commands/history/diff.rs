@@ -9,7 +9,6 @@ use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
 use clerk::{At, Index, KeyRecord, RangeRead};
-use cli::escape;
 use documents::text_or_base64;
 use serde::Serialize;
 
@@ -218,9 +217,9 @@ impl Printer {
                 document(out, &line)
             }
             Mode::Plain | Mode::Raw => {
-                let before = escape(values.before.unwrap_or_default());
-                let after = escape(values.after.unwrap_or_default());
-                writeln!(out, "{change}\t{}\t{before}\t{after}", escape(key))
+                let before = self.mode.escape(values.before.unwrap_or_default());
+                let after = self.mode.escape(values.after.unwrap_or_default());
+                writeln!(out, "{change}\t{}\t{before}\t{after}", self.mode.escape(key))
             }
             Mode::Table => self.table.write(out, difference),
         }

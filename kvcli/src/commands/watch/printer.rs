@@ -76,10 +76,11 @@ impl Printer {
                 writeln!(out, "{}", line.trim_end())?;
             }
             (Mode::Plain | Mode::Raw, Some(Key { name, value: None, .. })) => {
-                writeln!(out, "{}\t{}", event.name, escape(name))?
+                writeln!(out, "{}\t{}", event.name, self.mode.escape(name))?
             }
             (Mode::Plain | Mode::Raw, Some(Key { name, value: Some(value), .. })) => {
-                writeln!(out, "{}\t{}\t{}", event.name, escape(name), escape(value))?;
+                let [name, value] = [name, value].map(|field| self.mode.escape(field));
+                writeln!(out, "{}\t{name}\t{value}", event.name)?;
             }
         }
         Ok(out)
