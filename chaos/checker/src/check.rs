@@ -6,15 +6,19 @@ use std::ops::Range;
 use crate::explain::explain;
 use crate::model::{Action, Event, Key, Prepared};
 use crate::recording::Recording;
-use crate::tiers::search::{Search, search};
+use crate::tiers::search::{Search, Searcher, is_repeatable, search, search_with_repeats};
 use crate::tiers::witness::{Witness, witness};
-use crate::tiers::{append, mixed, register, torn, versions};
+use crate::tiers::{append, mixed, register, sources, torn, versions};
 use crate::verdict::{Anomaly, GaveUp, Verdict, Violation};
 use crate::{Judged, Limits, Refused};
 
 /// The lower bound of the step limit for one key's search. The limit is reduced each time that the
 /// search on a key exceeds it.
 const REDUCED_STEPS_MIN: u64 = 10_000;
+
+/// A search counts as hard after this many steps, plus `EASY_STEPS_PER_EVENT` for each event.
+const EASY_STEPS: u64 = 50_000;
+const EASY_STEPS_PER_EVENT: u64 = 200;
 
 /// Decides whether `recording` is linearizable. The verdict is [`Verdict::Unknown`] if a search
 /// exceeds `limits` and no violation is found.
@@ -216,10 +220,46 @@ fn search_verdict(
     events: &[Event<'_>],
     limits: &Limits,
 ) -> Verdict {
+    let easy_steps = EASY_STEPS + EASY_STEPS_PER_EVENT * events.len() as u64;
+    let easy = Limits { steps_max: easy_steps.min(limits.steps_max), ..*limits };
+    let has_no_order = |events: &[Event<'_>], limits: &Limits| {
+        search(events, keys.clone(), limits) == Search::Impossible
+    };
+    let lacks_source = |events: &[Event<'_>], _: &Limits| sources::are_lacking(events);
+    let has_no_order_with_repeats = |events: &[Event<'_>], limits: &Limits| {
+        search_with_repeats(events, keys.clone(), limits) == Search::Impossible
+    };
+    let is_hard = |found: &Search| matches!(found, Search::TooManySteps | Search::TooManyStates);
+    let mut searcher = Searcher::new(events, keys.clone());
+    let mut found = searcher.run(&easy);
+    // To prove a violation, the search must try every subset of the writes of unknown outcome. Two
+    // weaker tests need not, so they get their turn as soon as the search proves hard.
+    if is_hard(&found) && key.is_some() && lacks_source(events, limits) {
+        return Verdict::Violation(explain(prepared, key, events, limits, lacks_source));
+    }
+    let is_refuted = |found: &Search, limits: &Limits| {
+        is_hard(found)
+            && events.iter().any(is_repeatable)
+            && has_no_order_with_repeats(events, limits)
+    };
+    let refuted =
+        || Verdict::Violation(explain(prepared, key, events, limits, has_no_order_with_repeats));
+    if is_refuted(&found, &easy) {
+        return refuted();
+    }
+    if is_hard(&found) {
+        found = searcher.run(limits);
+    }
+    drop(searcher); // frees its states before the next search
+    if is_refuted(&found, limits) {
+        return refuted();
+    }
     let name = || key.map(|key| prepared.keys[key].to_vec());
-    match search(events, keys.clone(), limits) {
+    match found {
         Search::Fits => Verdict::Linearizable,
-        Search::Impossible => Verdict::Violation(explain(prepared, key, keys, events, limits)),
+        Search::Impossible => {
+            Verdict::Violation(explain(prepared, key, events, limits, has_no_order))
+        }
         Search::TooManySteps => Verdict::Unknown(GaveUp::Steps {
             key: name(),
             ops: events.len(),

@@ -7,7 +7,6 @@ use crate::Limits;
 use crate::model::{Action, Event, Key, Prepared};
 use crate::recording::Call;
 use crate::tiers::mixed::Mixed;
-use crate::tiers::search::{Search, search};
 use crate::verdict::{Anomaly, Explanation, OPS_MAX, Violation, show, show_value};
 
 /// The limits of each search that tries to shrink a counterexample.
@@ -16,17 +15,15 @@ const LIMITS: Limits = Limits { steps_max: 50_000, states_max: 50_000 };
 /// explanation takes.
 const TRIES_MAX: usize = 400;
 
-/// Builds the violation for `events`, for which a search has found no valid order.
+/// Builds the violation for `events`. `impossible` is the test that has proven that they have no
+/// valid order.
 pub(crate) fn explain(
     prepared: &Prepared<'_>,
     key: Option<Key>,
-    keys: Range<Key>,
     events: &[Event<'_>],
     limits: &Limits,
+    impossible: impl Fn(&[Event<'_>], &Limits) -> bool,
 ) -> Box<Violation> {
-    let impossible = |events: &[Event<'_>], limits: &Limits| {
-        matches!(search(events, keys.clone(), limits), Search::Impossible)
-    };
     // If the answers up to some moment have no order, later ones cannot change that: find the first
     // answer that contradicts the earlier ones.
     let mut ends: Vec<u64> =
@@ -131,15 +128,6 @@ fn relaxed<'r>(
     changed.then_some(relaxed)
 }
 
-/// Returns the value that an operation found when it took effect, according to its answer.
-fn observed_value<'r>(action: &Action<'r>) -> Option<Option<&'r [u8]>> {
-    match action {
-        Action::Read { found, .. } => Some(*found),
-        Action::Cas { expect, swapped: Some(true), .. } => Some(*expect),
-        _ => None,
-    }
-}
-
 /// Returns whether the key can have this value after the operation.
 fn leaves(action: &Action<'_>, value: Option<&[u8]>) -> bool {
     match (action, value) {
@@ -184,7 +172,7 @@ fn classify(
             why.extend(missed.why);
             break 'anomaly missed.anomaly;
         }
-        if let Some(value) = observed_value(&end.action) {
+        if let Some(value) = end.action.observed_value() {
             let from = writer(value);
             if value.is_some() && from.is_none() {
                 why.push(Explanation::Of(
@@ -216,7 +204,7 @@ fn classify(
             // Two compare-and-swaps replaced the same value: the second one cannot have found it.
             let rival = known().find(|event| {
                 matches!(event.action, Action::Cas { .. })
-                    && observed_value(&event.action) == Some(value)
+                    && event.action.observed_value() == Some(value)
             });
             if let Some(rival) = rival
                 && let Action::Cas { .. } = end.action
@@ -233,7 +221,7 @@ fn classify(
             let newer = known()
                 .filter(|event| event.action.only_reads() && event.precedes(end))
                 .find_map(|event| {
-                    let newer = observed_value(&event.action).filter(|newer| *newer != value)?;
+                    let newer = event.action.observed_value().filter(|newer| *newer != value)?;
                     let write = writer(newer)?;
                     from.is_none_or(|from| from.precedes(write)).then_some((event, write))
                 });
@@ -250,12 +238,12 @@ fn classify(
         if let Action::Many(parts) = &end.action {
             // Another transaction has found and replaced the same value.
             let replaced = |event: &Event<'_>, key: Key, value| {
-                event.action.on(key).any(|part| observed_value(part) == Some(value))
+                event.action.on(key).any(|part| part.observed_value() == Some(value))
                     && event.action.on(key).any(|part| !part.only_reads())
             };
             let rival = parts.iter().find_map(|part| {
                 let key = part.key()?;
-                let value = observed_value(part)?;
+                let value = part.observed_value()?;
                 let rival = known()
                     .find(|event| replaced(end, key, value) && replaced(event, key, value))?;
                 Some((rival.id, key, value))
@@ -356,7 +344,7 @@ fn is_seen(prepared: &Prepared<'_>, write: &Event<'_>) -> bool {
                         .iter()
                         .any(|write| write.key() == part.key() && leaves(write, value))
                 };
-                observed_value(part).is_some_and(is_written)
+                part.observed_value().is_some_and(is_written)
             })
     })
 }

@@ -17,7 +17,9 @@
 //! 2. **Appends** and **registers**: if no value is written twice to a key, the results themselves
 //!    show the order. For keys that are both put and appended to, they show most violations.
 //! 3. The **search** for an order, key by key, within [`Limits`]. Keys that occur in one operation
-//!    are searched together, so transactions are judged as a whole (strict serializability).
+//!    are searched together, so transactions are judged as a whole (strict serializability). If
+//!    the search proves hard, two weaker tests look for a violation. Writes of unknown outcome do
+//!    not slow them down as they do the search.
 //!
 //! A recording can also be read and written as text, with a JSON object per line ([`read`],
 //! [`write()`]). `src/json.rs` lists the fields.

@@ -1,7 +1,7 @@
 //! The sequential model: a single copy of the store. It applies operations and checks whether their
 //! answers are possible.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use crate::recording::{Answer, Call, Outcome, Recording};
@@ -66,6 +66,15 @@ impl<'r> Action<'r> {
             | Action::Append { key, .. }
             | Action::Delete { key, .. }
             | Action::Cas { key, .. } => Some(*key),
+        }
+    }
+
+    /// Returns the value that the action found when it took effect, according to its answer.
+    pub(crate) fn observed_value(&self) -> Option<Option<&'r [u8]>> {
+        match self {
+            Action::Read { found, .. } => Some(*found),
+            Action::Cas { expect, swapped: Some(true), .. } => Some(*expect),
+            _ => None,
         }
     }
 
@@ -290,9 +299,9 @@ fn event<'r>(
             Action::Scan { from, to: to.max(from), items }
         }
         (Call::GetMany { keys }, Some(Answer::List(items))) => {
-            let found = |key: &[u8]| {
-                items.iter().find(|(found, _)| found == key).map(|(_, value)| &value[..])
-            };
+            let items: BTreeMap<&[u8], &[u8]> =
+                items.iter().map(|(key, value)| (&key[..], &value[..])).collect();
+            let found = |key: &[u8]| items.get(key).copied();
             Action::Many(keys.iter().map(|key| read((key, found(key)))).collect())
         }
         (Call::Transaction { checks, .. }, Some(Answer::CheckFailed(failed))) => {

@@ -9,7 +9,8 @@ use super::bad::only;
 use super::make::{WORKLOADS, Workload, key, several};
 use crate::model::Prepared;
 use crate::recording::{Answer, Call, Op, Outcome, Recording};
-use crate::tiers::search::{Search, search};
+use crate::tiers::search::{Search, search, search_with_repeats};
+use crate::tiers::sources;
 use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
 
@@ -308,6 +309,73 @@ fn the_per_key_search_agrees_with_brute_force() {
             "seed {seed}: {:#?}",
             recording.ops()
         );
+    }
+}
+
+/// Generates a short recording of one key, with few values, little concurrency and many timeouts.
+fn with_timeouts(rng: &mut Rng) -> Recording {
+    let mut recording = Recording::new();
+    let letter = |rng: &mut Rng| vec![b'a' + rng.u8(..2)];
+    for number in 0..rng.u64(3..10) {
+        let key = key(0);
+        let value = letter(rng);
+        let seen = (rng.u8(..6) > 0).then(|| letter(rng));
+        let (call, answer) = match rng.u8(..12) {
+            0..4 => (Call::Put { key, value }, Answer::Done),
+            4 => (Call::Append { key, value }, Answer::Done),
+            5 => (Call::Delete { key }, Answer::Done),
+            6 | 7 => (Call::Cas { key, expect: seen, value }, Answer::Flag(rng.bool())),
+            _ => (Call::Get { key }, Answer::Value(seen)),
+        };
+        let op = Op::new(number, call, 2 * number + rng.u64(..2));
+        let end = op.call_ns + rng.u64(..4);
+        let is_answered = op.call.is_read() || rng.bool();
+        recording.push(if is_answered { op.ok(end, answer) } else { op }).unwrap();
+    }
+    recording
+}
+
+/// Runs the two tests for hard searches alone, because no short recording is hard.
+#[test]
+fn the_tests_for_hard_searches_reject_only_what_brute_force_rejects() {
+    let (mut wrong, mut by_sources, mut by_repeats) = (0, 0, 0);
+    for seed in (600_000..).take(share(60_000)) {
+        let mut rng = Rng::with_seed(seed);
+        let recording =
+            if rng.bool() { with_timeouts(&mut rng) } else { random(&mut rng, workload(seed)) };
+        let prepared = Prepared::new(&recording);
+        let mut keys = prepared.by_key().into_iter().enumerate();
+        let lacks_source = keys.any(|(key, own)| sources::are_lacking(&prepared.of_key(key, &own)));
+        let all = 0..prepared.keys.len();
+        let has_no_order =
+            search_with_repeats(&prepared.events, all, &Limits::default()) == Search::Impossible;
+        let truth = truth(&recording);
+        assert!(
+            !truth || !(lacks_source || has_no_order),
+            "seed {seed}, by sources: {lacks_source}\n{}",
+            recording.ops().iter().map(line).collect::<String>()
+        );
+        wrong += usize::from(!truth);
+        by_sources += usize::from(lacks_source);
+        by_repeats += usize::from(has_no_order);
+    }
+    assert!(
+        wrong < share(45_000) && by_sources > wrong / 2 && by_repeats > wrong / 2,
+        "{wrong} are wrong, of which {by_sources} and {by_repeats} were found"
+    );
+}
+
+/// A search is hard at once if it may take few steps, so every tier and explanation gets its turn.
+#[test]
+fn low_limits_never_give_a_wrong_verdict() {
+    for seed in (700_000..).take(share(20_000)) {
+        let mut rng = Rng::with_seed(seed);
+        let recording = with_timeouts(&mut rng);
+        match check(&recording, &Limits { steps_max: rng.u64(..40), ..Limits::default() }) {
+            Verdict::Linearizable => assert!(truth(&recording), "seed {seed}"),
+            Verdict::Violation(violation) => assert!(!truth(&recording), "seed {seed} {violation}"),
+            Verdict::Unknown(_) => {}
+        }
     }
 }
 

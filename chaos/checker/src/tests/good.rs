@@ -6,7 +6,8 @@ use test_support::effort;
 use super::make::{Execution, Shape, WORKLOADS, Workload, make};
 use crate::model::Prepared;
 use crate::recording::{Answer, Call, Op, Outcome, Recording};
-use crate::tiers::search::{Search, search};
+use crate::tiers::search::{Search, search, search_with_repeats};
+use crate::tiers::sources;
 use crate::tiers::witness::{Witness, witness};
 use crate::{Limits, Verdict, check};
 
@@ -138,6 +139,21 @@ fn the_search_alone_accepts_every_key_of_a_linearizable_recording() {
 }
 
 #[test]
+fn the_tests_for_hard_searches_reject_no_key_of_a_linearizable_recording() {
+    let limits = Limits { steps_max: 10_000, ..Limits::default() };
+    for (seed, shape, execution) in executions(4000..4000 + effort::share(100)) {
+        let recording = execution.recording().without_positions();
+        let prepared = Prepared::new(&recording);
+        for (key, own) in prepared.by_key().iter().enumerate() {
+            let events = prepared.of_key(key, own);
+            let is_rejected = sources::are_lacking(&events)
+                || search_with_repeats(&events, key..key + 1, &limits) == Search::Impossible;
+            assert!(!is_rejected, "seed {seed} {:?} key {key}", shape.workload);
+        }
+    }
+}
+
+#[test]
 fn the_same_recording_gets_the_same_verdict() {
     for (_, _, execution) in executions(3000..3020) {
         let mut recording = execution.recording().without_positions();
@@ -168,7 +184,7 @@ fn a_search_that_exceeds_its_limits_stops_and_names_the_key() {
     recording
         .push(
             Op::new(99, Call::Get { key: b"hot".into() }, 200)
-                .ok(300, Answer::Value(Some(b"zz".into()))),
+                .ok(300, Answer::Value(Some(b"zza".into()))),
         )
         .unwrap();
     let limits = Limits { steps_max: 1000, states_max: 1_000_000 };

@@ -7,3 +7,4 @@ mod good; // recordings of a single copy are never rejected
 mod make; // random recordings of a single copy
 mod positions_and_versions; // recordings in which only some operations have them
 mod several; // operations on several keys
+mod timeouts; // recordings with many writes of unknown outcome

@@ -5,6 +5,9 @@
 //! continue, and undo it if no order follows. As in Lowe ("Testing for Linearizability", 2017), the
 //! operation that returns first is tried first, and a set of operations that has led to the same
 //! state before is not tried again.
+//!
+//! Each write of unknown outcome can double the number of those sets. [`search_with_repeats`]
+//! avoids that, at the price of accepting some recordings that are not linearizable.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -14,6 +17,7 @@ use std::ops::Range;
 use crate::Limits;
 use crate::model::{Action, Event, Key, Model, Undo, hash_number, returned_before};
 
+#[derive(PartialEq, Eq)]
 pub(crate) enum Search {
     Fits,
     Impossible,
@@ -238,54 +242,104 @@ pub(crate) fn previous_duplicates<'e, 'r: 'e>(
 
 /// Searches for an order of `events`, which are in order of their calls.
 pub(crate) fn search(events: &[Event<'_>], keys: Range<Key>, limits: &Limits) -> Search {
-    let mut left = Remaining::new(events, keys.len());
-    let mut model = Model::new(keys);
-    let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
-    let (first, mut steps) = left.frame(&mut model);
-    let mut held = first.candidates.len();
-    let mut stack = vec![first];
-    while let Some(frame) = stack.last_mut() {
-        if left.certain_count == 0 {
-            return Search::Fits;
-        }
-        if let Some((index, undo)) = frame.done.take() {
-            model.undo(undo);
-            left.put_back(index);
-        }
-        let Some(index) = left.following(frame) else {
-            held -= frame.candidates.len();
-            stack.pop();
-            continue;
-        };
-        steps += 1;
-        if steps > limits.steps_max {
-            return Search::TooManySteps;
-        }
-        if left.duplicate[index].is_some_and(|duplicate| left.is_left[duplicate]) {
-            continue;
-        }
-        let event = &events[index];
-        let Some(undo) = model.apply(&event.action) else { continue };
-        // An uncertain write that would change nothing now can be done later.
-        if event.maybe && !undo.changed() {
-            continue;
-        }
-        left.take(index);
-        frame.done = Some((index, undo));
-        if left.certain_count == 0 {
-            return Search::Fits;
-        }
-        if !left.is_dead_end(&model) && seen.insert(left.hash ^ hash_number(model.hash())) {
-            let (frame, looked_at) = left.frame(&mut model);
-            steps += looked_at;
-            held += frame.candidates.len();
-            if seen.len().max(held) > limits.states_max {
+    Searcher::new(events, keys).run(limits)
+}
+
+/// Returns whether `event` is a put, cas or delete of unknown outcome. Repeating those leads to a
+/// finite number of values, which is not true of appends.
+pub(crate) fn is_repeatable(event: &Event<'_>) -> bool {
+    event.maybe && event.action.key().is_some() && resets(&event.action)
+}
+
+/// Searches for an order in which repeatable writes may take effect any number of times, so that
+/// it need not remember which of them it has used. Every valid order is such an order, so
+/// `Impossible` proves a violation. `Fits` proves nothing.
+pub(crate) fn search_with_repeats(
+    events: &[Event<'_>],
+    keys: Range<Key>,
+    limits: &Limits,
+) -> Search {
+    // The first of several identical writes can stand in for the others.
+    let mut duplicates =
+        previous_duplicates(events.iter().filter(|event| is_repeatable(event))).into_iter();
+    let mut events = events.to_vec();
+    events.retain(|event| !is_repeatable(event) || duplicates.next().flatten().is_none());
+    Searcher { may_repeat: true, ..Searcher::new(&events, keys) }.run(limits)
+}
+
+/// A search that can be continued with higher limits.
+pub(crate) struct Searcher<'e, 'r> {
+    left: Remaining<'e, 'r>,
+    model: Model,
+    seen: HashSet<u128, BuildHasherDefault<IdentityHasher>>,
+    stack: Vec<Frame>,
+    steps: u64,
+    /// The number of candidates in all frames of `stack`.
+    held: usize,
+    /// Whether repeatable writes stay in `left` when they take effect.
+    may_repeat: bool,
+}
+
+impl<'e, 'r> Searcher<'e, 'r> {
+    /// Prepares the search for an order of `events`, which are in order of their calls.
+    pub(crate) fn new(events: &'e [Event<'r>], keys: Range<Key>) -> Searcher<'e, 'r> {
+        let left = Remaining::new(events, keys.len());
+        let mut model = Model::new(keys);
+        let (first, steps) = left.frame(&mut model);
+        let held = first.candidates.len();
+        let seen = HashSet::default();
+        Searcher { left, model, seen, stack: vec![first], steps, held, may_repeat: false }
+    }
+
+    /// Searches until it has a result, or all runs together have exceeded `limits`.
+    pub(crate) fn run(&mut self, limits: &Limits) -> Search {
+        let Searcher { left, model, seen, stack, steps, held, may_repeat } = self;
+        let events = left.events;
+        let is_used_up = |index: usize| !(*may_repeat && is_repeatable(&events[index]));
+        while let Some(frame) = stack.last_mut() {
+            if left.certain_count == 0 {
+                return Search::Fits;
+            }
+            if *steps > limits.steps_max {
+                return Search::TooManySteps;
+            }
+            if seen.len().max(*held) > limits.states_max {
                 return Search::TooManyStates;
             }
-            stack.push(frame);
+            if let Some((index, undo)) = frame.done.take() {
+                model.undo(undo);
+                if is_used_up(index) {
+                    left.put_back(index);
+                }
+            }
+            let Some(index) = left.following(frame) else {
+                *held -= frame.candidates.len();
+                stack.pop();
+                continue;
+            };
+            *steps += 1;
+            if left.duplicate[index].is_some_and(|duplicate| left.is_left[duplicate]) {
+                continue;
+            }
+            let event = &events[index];
+            let Some(undo) = model.apply(&event.action) else { continue };
+            // An uncertain write that would change nothing now can be done later.
+            if event.maybe && !undo.changed() {
+                continue;
+            }
+            if is_used_up(index) {
+                left.take(index);
+            }
+            frame.done = Some((index, undo));
+            if !left.is_dead_end(model) && seen.insert(left.hash ^ hash_number(model.hash())) {
+                let (frame, looked_at) = left.frame(model);
+                *steps += looked_at;
+                *held += frame.candidates.len();
+                stack.push(frame);
+            }
         }
+        Search::Impossible
     }
-    Search::Impossible
 }
 
 #[cfg(test)]

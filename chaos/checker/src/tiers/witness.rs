@@ -291,11 +291,7 @@ impl<'r> Replay<'_, 'r> {
     ) -> Box<Violation> {
         let mut ops = vec![event.id];
         ops.extend(last_write);
-        let found = match event.action {
-            Action::Read { found, .. } => Some(found),
-            Action::Cas { expect, swapped: Some(true), .. } => Some(expect),
-            _ => None,
-        };
+        let found = event.action.observed_value();
         let was = match (value, found) {
             (Some(value), Some(Some(found))) => show_against(value, found),
             (value, _) => show_value(value),
