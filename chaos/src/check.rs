@@ -1,13 +1,17 @@
 //! `chaos check` and `chaos report`, which check and display the recording of an earlier run.
 
-mod edn; // Jepsen's recordings
+mod columns; // Jepsen's history.txt and logs
+mod edn; // Jepsen's history.edn
+mod history; // recognises the format
+mod jepsen; // pairs Jepsen's events
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use checker::{Limits, Outcome, Recording, Verdict};
 
+use self::history::History;
 use crate::command_line::CheckArgs;
 use crate::exit::{Exit, Failure};
 use crate::report::{
@@ -37,26 +41,30 @@ pub(crate) fn report(dir: &Path) -> Result<Exit, Failure> {
 /// the directory of a chaos or Jepsen run.
 fn read(path: &Path) -> Result<(Recording, Records), Failure> {
     let (file, mut records) = if path.is_dir() {
-        let jepsen = path.join("history.edn");
-        (if jepsen.is_file() { jepsen } else { path.join(RECORDING) }, Records::read(path)?)
+        let files = ["history.edn", RECORDING, "history.txt"].map(|name| path.join(name));
+        let file = files.into_iter().find(|file| file.is_file());
+        (file.unwrap_or_else(|| path.join(RECORDING)), Records::read(path)?)
     } else {
         (path.to_owned(), Records::default())
     };
     let name = file.display();
     records.run.title.get_or_insert_with(|| name.to_string());
-    let wrong = |why: String| Exit::Usage.with_message(format!("{name}: {why}"));
-    let mut input: Box<dyn BufRead> = if path == Path::new("-") {
+    let input: Box<dyn Read> = if path == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
         let cannot = |error| Exit::Usage.with_message(format!("cannot open {name}: {error}"));
-        Box::new(BufReader::new(File::open(&file).map_err(cannot)?))
+        Box::new(File::open(&file).map_err(cannot)?)
     };
-    let recording = if input.fill_buf().is_ok_and(edn::is_edn) {
-        let text = io::read_to_string(input).map_err(|error| wrong(error.to_string()))?;
-        edn::read(&text, &mut records.faults).map_err(wrong)?
-    } else {
-        checker::read(input).map_err(|error| wrong(error.to_string()))?
-    };
+    let History { recording, faults, skipped } =
+        history::read(input).map_err(|why| Exit::Usage.with_message(format!("{name}: {why}")))?;
+    if skipped.count > 0 {
+        let lines = report::count(skipped.count, "line");
+        crate::print_error(&format!(
+            "skipped {lines} without an operation, beginning with line {}",
+            skipped.first
+        ));
+    }
+    records.faults.extend(faults);
     Ok((recording, records))
 }
 
@@ -96,12 +104,9 @@ pub(crate) fn check(args: &CheckArgs) -> Result<Exit, Failure> {
         .take()
         .filter(|run| exit == Exit::Passed && run.verdict != exit.verdict());
     if let Some(run) = &failed_run {
-        writeln!(
-            out,
-            "but the verdict of the run was {}: {}",
-            run.verdict,
-            run.reasons.join("; ")
-        )?;
+        let reasons = format!("{}: {}", run.verdict, run.reasons.join("; "));
+        let lines: Vec<String> = reasons.lines().map(|line| cli::escape(line.as_bytes())).collect();
+        writeln!(out, "but the verdict of the run was {}", lines.join("\n"))?;
     }
     let exit = failed_run.as_ref().map_or(exit, |run| Exit::of_verdict(&run.verdict));
     if let Some(page) = &args.report {

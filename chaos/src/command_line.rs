@@ -33,7 +33,8 @@ pub(crate) enum Command {
     /// outcome, result, position, ...}. It may come from any system, so `position` and `version`
     /// are optional. A transaction is {op: "txn", checks: [{key, value}, ...], writes: [{op, key,
     /// value}, ...], ...}; if it wrote nothing, `failed_check` says which check failed, counted
-    /// from 0. Jepsen's EDN histories of registers work, too.
+    /// from 0. Jepsen's history.edn, history.txt and logs work too, and so do the logs of
+    /// Porcupine's tests.
     #[command(after_help = "Examples:\n  chaos check runs/latest\n  chaos check history.edn \
                             --report a.html")]
     Check(CheckArgs),

@@ -20,6 +20,7 @@ mod run; // `chaos run`
 mod sim; // `chaos sim`
 mod story; // `chaos story`
 mod system; // other systems than kvraft
+mod user_file; // the files that users write or bring
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -113,7 +113,7 @@ impl SystemArgs {
         let wrong = |why: String| {
             Exit::Usage.with_message(format!("{}: {}", path.display(), why.trim_end()))
         };
-        let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+        let text = crate::user_file::read_toml(path).map_err(|error| wrong(error.to_string()))?;
         let mut system: System = toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
         system.file = programs::absolute(path)?;
         for setting in &self.set {

@@ -32,9 +32,6 @@ use crate::recording::{Answer, Call, Name, Op, OpError, Outcome, Recording};
 /// enough for a scan that returns some tens of values of 1 MiB.
 pub const LINE_LEN_MAX: usize = 64 << 20;
 
-/// The UTF-8 byte order mark, with which some programs begin a text file.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-
 /// An error from reading a recording, with the line in which it occurred.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
@@ -62,9 +59,9 @@ pub enum LineError {
     /// The line is longer than [`LINE_LEN_MAX`].
     #[error("longer than {LINE_LEN_MAX} bytes")]
     TooLong,
-    /// The input begins with the byte order mark of UTF-16.
-    #[error("this text is UTF-16, not UTF-8; convert it: iconv -f UTF-16 -t UTF-8 FILE")]
-    Utf16,
+    /// The line is in another encoding, or is not text.
+    #[error("this is in another encoding than UTF-8, or is not text: save the file as UTF-8")]
+    NotUtf8,
     /// The line is not valid JSON, or a field has the wrong type.
     #[error("{0}")]
     Json(#[from] serde_json::Error),
@@ -82,7 +79,7 @@ pub enum LineError {
     Op(#[from] OpError),
 }
 
-/// Reads a recording with one JSON object per line. Blank lines are skipped.
+/// Reads a recording with one JSON object per line, in UTF-8. Blank lines are skipped.
 ///
 /// # Errors
 ///
@@ -103,15 +100,10 @@ pub fn read(mut input: impl BufRead) -> Result<Recording, ReadError> {
         if text.len() > LINE_LEN_MAX {
             return Err(ReadError::Line { line, reason: LineError::TooLong });
         }
-        if line == 1 && [b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| text.starts_with(*mark)) {
-            return Err(ReadError::Line { line, reason: LineError::Utf16 });
-        }
-        let text =
-            if line == 1 { text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text) } else { &text };
         if text.trim_ascii().is_empty() {
             continue;
         }
-        parse(text)
+        parse(&text)
             .and_then(|op| Ok(recording.push(op)?))
             .map_err(|reason| ReadError::Line { line, reason })?;
     }
@@ -124,7 +116,8 @@ pub fn read(mut input: impl BufRead) -> Result<Recording, ReadError> {
 ///
 /// Fails if the line is not JSON, or if a field is missing, given in two forms or invalid.
 pub fn parse(line: &[u8]) -> Result<Op, LineError> {
-    serde_json::from_slice::<Line<'_>>(line)?.into_op()
+    let line = str::from_utf8(line).map_err(|_| LineError::NotUtf8)?;
+    serde_json::from_str::<Line<'_>>(line)?.into_op()
 }
 
 /// Writes `op` as one line of JSON, including the line feed.

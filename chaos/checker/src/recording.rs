@@ -15,7 +15,11 @@ impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Name::Number(number) => write!(f, "{number}"),
-            Name::Text(text) => f.write_str(text),
+            // A name comes from a file, and must not control the terminal.
+            Name::Text(text) => text.chars().try_for_each(|it| match it {
+                '"' | '\'' | '\\' => write!(f, "{it}"),
+                _ => write!(f, "{}", it.escape_debug()),
+            }),
         }
     }
 }
@@ -254,11 +258,9 @@ impl Op {
                 Ok(())
             }
             (Call::GetMany { keys }, Answer::List(items)) => {
-                let is_asked = |place: usize| {
-                    keys.contains(&items[place].0)
-                        && items[..place].iter().all(|(key, _)| *key != items[place].0)
-                };
-                if (0..items.len()).all(is_asked) { Ok(()) } else { Err(OpError::WrongKeys) }
+                let mut asked: BTreeSet<_> = keys.iter().collect();
+                let are_asked = items.iter().all(|(key, _)| asked.remove(key));
+                if are_asked { Ok(()) } else { Err(OpError::WrongKeys) }
             }
             (Call::Scan { from, to, limit }, Answer::List(items)) => {
                 let in_order = items.windows(2).all(|pair| pair[0].0 < pair[1].0);

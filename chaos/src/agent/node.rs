@@ -185,7 +185,7 @@ impl Victim {
         let unit = self.unit.as_ref()?;
         let limit = property(unit, "WatchdogUSec")?;
         let is_shorter = |limit: Duration| !limit.is_zero() && limit / 2 <= lasts;
-        humantime::parse_duration(&limit).is_ok_and(is_shorter).then(|| {
+        cli::parse_duration(&limit).is_ok_and(is_shorter).then(|| {
             format!(
                 "systemd restarts a node that hangs for {limit}, which can end this pause. To turn that \
                  off, run this on its host: {WATCHDOG_OFF} {}",

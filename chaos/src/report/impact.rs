@@ -112,7 +112,7 @@ pub(super) fn table(impacts: &[Impact]) -> String {
                 &leaders,
                 &it.in_full,
             ]
-            .map(String::clone),
+            .map(|cell| cli::escape(cell.as_bytes())),
         );
     }
     cli::table(&rows)

@@ -2,6 +2,7 @@
 //! part may be missing.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 use std::{fmt, io};
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::{Exit, Failure};
 use crate::fault::effect::Effect;
+use crate::user_file::RECORDS_LEN_MAX;
 
 #[derive(Default)]
 pub(crate) struct Records {
@@ -180,8 +182,9 @@ impl Records {
 
 /// Returns the JSON values in a file; none if there is no such file.
 pub(crate) fn read_values<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, Failure> {
-    let values = std::fs::read(path).and_then(|bytes| {
-        Ok(serde_json::Deserializer::from_slice(&bytes).into_iter().collect::<Result<_, _>>()?)
+    let values = File::open(path).and_then(|file| {
+        let text = text::read(file, RECORDS_LEN_MAX)?;
+        Ok(serde_json::Deserializer::from_str(&text).into_iter().collect::<Result<_, _>>()?)
     });
     values.or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -75,7 +75,7 @@ impl ClusterFile {
     /// `Exit::Usage`, with the name of the file and the place of the mistake.
     pub(crate) fn read(path: &Path) -> Result<ClusterFile, Failure> {
         let read = || {
-            let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+            let text = crate::user_file::read_toml(path).map_err(|error| error.to_string())?;
             let absolute = std::path::absolute(path).map_err(|error| error.to_string())?;
             ClusterFile::parse(&text, absolute)
         };

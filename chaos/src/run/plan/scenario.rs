@@ -493,8 +493,8 @@ pub(crate) fn scenarios(name: Option<&Path>) -> Result<Exit, Failure> {
 
 /// Returns the file at `path`, otherwise the built-in scenario of that name.
 fn text_of(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).or_else(|error| {
-        let named = NAMED.iter().find(|(name, _)| Path::new(name) == path);
+    crate::user_file::read_toml(path).or_else(|error| {
+        let named = NAMED.iter().find(|(name, _)| Path::new(name) == path && !path.is_file());
         named.map(|(_, text)| (*text).to_owned()).ok_or_else(|| {
             Exit::Usage.with_message(format!(
                 "cannot read {}: {error}; `chaos scenarios` lists the built-in ones",
