@@ -173,7 +173,14 @@ fn classify(
             break 'anomaly missed.anomaly;
         }
         if let Some(value) = end.action.observed_value() {
-            let from = writer(value);
+            // Of several writes of this value, the read has most likely seen the last one.
+            let is_source = |event: &&&Event<'_>| {
+                event.precedes(end)
+                    && event.action.key() == end.action.key()
+                    && !event.action.only_reads()
+                    && leaves(&event.action, value)
+            };
+            let from = known().rfind(is_source).or_else(|| writer(value));
             if value.is_some() && from.is_none() {
                 why.push(Explanation::Of(
                     culprit,

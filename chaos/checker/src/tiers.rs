@@ -9,4 +9,5 @@ pub(crate) mod search; // the search for an order
 pub(crate) mod sources; // reads whose value no write can have supplied
 pub(crate) mod torn; // reads that show a part of a transaction
 pub(crate) mod versions; // checks versions
+pub(crate) mod visible; // the values that answers could reveal
 pub(crate) mod witness; // checks the order given by the positions

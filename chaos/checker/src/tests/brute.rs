@@ -371,9 +371,11 @@ fn low_limits_never_give_a_wrong_verdict() {
     for seed in (700_000..).take(share(20_000)) {
         let mut rng = Rng::with_seed(seed);
         let recording = with_timeouts(&mut rng);
+        let is_accepted = check(&recording, &Limits::default()) == Verdict::Linearizable;
+        assert_eq!(is_accepted, truth(&recording), "seed {seed}");
         match check(&recording, &Limits { steps_max: rng.u64(..40), ..Limits::default() }) {
-            Verdict::Linearizable => assert!(truth(&recording), "seed {seed}"),
-            Verdict::Violation(violation) => assert!(!truth(&recording), "seed {seed} {violation}"),
+            Verdict::Linearizable => assert!(is_accepted, "seed {seed}"),
+            Verdict::Violation(violation) => assert!(!is_accepted, "seed {seed} {violation}"),
             Verdict::Unknown(_) => {}
         }
     }

@@ -153,6 +153,22 @@ fn the_tests_for_hard_searches_reject_no_key_of_a_linearizable_recording() {
     }
 }
 
+/// Twelve concurrent appends have 479 million orders, and the read allows only the last one tried.
+#[test]
+fn concurrent_appends_before_a_put_are_not_tried_in_every_order() {
+    let mut recording = Recording::new();
+    let key = || b"k".to_vec();
+    for letter in b'a'..=b'l' {
+        let append = Call::Append { key: key(), value: vec![letter] };
+        recording.push(Op::new(1, append, 0).ok(letter.into(), Answer::Done)).unwrap();
+    }
+    let found = Answer::Value(Some((b'a'..=b'l').rev().collect()));
+    recording.push(Op::new(2, Call::Get { key: key() }, 200).ok(210, found)).unwrap();
+    let put = Call::Put { key: key(), value: b"z".into() };
+    recording.push(Op::new(2, put, 220).ok(230, Answer::Done)).unwrap();
+    assert_eq!(check(&recording, &Limits::default()), Verdict::Linearizable);
+}
+
 #[test]
 fn the_same_recording_gets_the_same_verdict() {
     for (_, _, execution) in executions(3000..3020) {

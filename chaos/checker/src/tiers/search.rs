@@ -16,6 +16,7 @@ use std::ops::Range;
 
 use crate::Limits;
 use crate::model::{Action, Event, Key, Model, Undo, hash_number, returned_before};
+use crate::tiers::visible::Visible;
 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Search {
@@ -78,10 +79,12 @@ struct Remaining<'e, 'r> {
     next_read: Option<Vec<usize>>,
     /// The number of remaining events that can shorten or replace a value.
     resets: usize,
+    /// The key and its visible values, if the search covers only one key.
+    visible: Option<(Key, Visible<'r>)>,
 }
 
 impl<'e, 'r> Remaining<'e, 'r> {
-    fn new(events: &'e [Event<'r>], key_count: usize) -> Remaining<'e, 'r> {
+    fn new(events: &'e [Event<'r>], keys: Range<Key>) -> Remaining<'e, 'r> {
         let count = events.len();
         let mut next_read = vec![count; count + 1];
         for index in (0..count).rev() {
@@ -118,7 +121,8 @@ impl<'e, 'r> Remaining<'e, 'r> {
             duplicate,
             certain_count: count - uncertain_writes.len(),
             hash: 0,
-            next_read: (key_count == 1).then_some(next_read),
+            next_read: (keys.len() == 1).then_some(next_read),
+            visible: (keys.len() == 1).then(|| Some((keys.start, Visible::new(events)?))).flatten(),
             resets: events.iter().filter(|event| resets(&event.action)).count(),
         }
     }
@@ -143,6 +147,15 @@ impl<'e, 'r> Remaining<'e, 'r> {
         self.hash ^= hash_number(index as u128 + 1);
         self.resets += usize::from(resets(&self.events[index].action));
         self.certain_count += usize::from(!self.events[index].maybe);
+    }
+
+    /// Returns a hash of the search's state. States from which the same orders lead on may have the
+    /// same hash.
+    fn state_hash(&self, model: &Model) -> u128 {
+        let is_invisible = self.visible.as_ref().is_some_and(|(key, visible)| {
+            model.value(*key).is_some_and(|value| visible.excludes(value))
+        });
+        self.hash ^ hash_number(if is_invisible { u128::MAX } else { model.hash() })
     }
 
     /// Returns whether the next remaining read has become impossible: only appends are left, and
@@ -283,7 +296,7 @@ pub(crate) struct Searcher<'e, 'r> {
 impl<'e, 'r> Searcher<'e, 'r> {
     /// Prepares the search for an order of `events`, which are in order of their calls.
     pub(crate) fn new(events: &'e [Event<'r>], keys: Range<Key>) -> Searcher<'e, 'r> {
-        let left = Remaining::new(events, keys.len());
+        let left = Remaining::new(events, keys.clone());
         let mut model = Model::new(keys);
         let (first, steps) = left.frame(&mut model);
         let held = first.candidates.len();
@@ -331,7 +344,7 @@ impl<'e, 'r> Searcher<'e, 'r> {
                 left.take(index);
             }
             frame.done = Some((index, undo));
-            if !left.is_dead_end(model) && seen.insert(left.hash ^ hash_number(model.hash())) {
+            if !left.is_dead_end(model) && seen.insert(left.state_hash(model)) {
                 let (frame, looked_at) = left.frame(model);
                 *steps += looked_at;
                 *held += frame.candidates.len();
@@ -369,10 +382,10 @@ mod tests {
         let mut events: Vec<Event<'_>> =
             values.iter().map(|value| put(1, u64::MAX, value)).collect();
         events.push(put(2, 3, b"known"));
-        let (mut frame, _) = Remaining::new(&events, 1).frame(&mut Model::new(0..1));
+        let (mut frame, _) = Remaining::new(&events, 0..1).frame(&mut Model::new(0..1));
         assert_eq!(frame.candidates, [1000]);
         // And yet each is tried.
-        let left = Remaining::new(&events, 1);
+        let left = Remaining::new(&events, 0..1);
         assert_eq!(std::iter::from_fn(|| left.following(&mut frame)).count(), 1001);
     }
 
