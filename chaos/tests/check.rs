@@ -184,6 +184,8 @@ fn a_line_that_could_be_an_operation_is_never_skipped() {
         "3\t:invoke\t:add\t1",
         "3\t:invoke\t:write\ttwo words",
         "3\t:invoke\t:cas\t[1",
+        "3 :invoke :read nil\r3 :ok :read 9",
+        ":nemesis\t:info\t:stop\tnil3\t:invoke\t:read\tnil",
         ":invoke\t:read\tnil",
         "INFO  jepsen.util - :invoke\t:read\tnil",
         "INFO  jepsen.util - 3\t:o",

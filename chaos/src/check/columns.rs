@@ -115,5 +115,17 @@ fn event(columns: &str) -> Result<Event<'_>, String> {
             return Err(malformed());
         }
     }
+    // The rest of the line is ignored, so it must not hide an operation.
+    if has_operation(rest) {
+        return Err("this line has several events: end each with a line feed".into());
+    }
     Ok(event)
+}
+
+/// Returns whether `text` has a type that a function of a register follows.
+fn has_operation(text: &str) -> bool {
+    let words = text.split_whitespace();
+    words.clone().zip(words.skip(1)).any(|(kind, function)| {
+        TYPES.contains(&kind) && [":read", ":write", ":cas"].contains(&function)
+    })
 }
