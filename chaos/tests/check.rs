@@ -181,6 +181,7 @@ fn a_line_that_could_be_an_operation_is_never_skipped() {
         "3\t:invoke",
         "3\t:invoke\t:read",
         "3\t:invok\t:read\tnil",
+        "3\tok\t:read\t5",
         "3\t:invoke\t:add\t1",
         "3\t:invoke\t:write\ttwo words",
         "3\t:invoke\t:cas\t[1",

@@ -57,7 +57,8 @@ fn is_in_other_format(line: &str) -> bool {
 }
 
 /// Returns the part of `line` after the prefix of the logger, if the line could be an event. That
-/// is so if it has a type and a function, or if a process and a keyword follow the prefix.
+/// is so if it has a type and a function, or if the prefix is followed by a process, and then by
+/// a keyword or a type without its colon.
 fn find_columns(line: &str) -> Option<&str> {
     let mut is_after_prefix = true;
     let mut rest = line.trim_start();
@@ -69,7 +70,10 @@ fn find_columns(line: &str) -> Option<&str> {
         let (next, after_next) = split_word(after);
         let is_process = word == ":nemesis" || word.bytes().all(|byte| byte.is_ascii_digit());
         let is_in_map = word.ends_with(":type");
-        if is_after_prefix && is_process && next.starts_with(':')
+        let has_keyword = next.starts_with(':')
+            || after_next.starts_with(':')
+            || TYPES.iter().any(|kind| kind[1..] == *next);
+        if is_after_prefix && is_process && has_keyword
             || TYPES.contains(&next) && after_next.starts_with(':') && !is_in_map
         {
             return Some(rest);
