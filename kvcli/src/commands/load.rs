@@ -24,7 +24,7 @@ use std::io;
 
 use anyhow::Context;
 use clerk::internal::{Answer, Driver, RequestNumber};
-use clerk::{ClerkError, Index, ResumeToken};
+use clerk::{ClerkError, ResumeToken};
 use cli::Progress;
 use cli::escape;
 use wire::limits::SESSION_WINDOW;
@@ -126,7 +126,11 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
             if lines == 0 && args.from_line == 1 && !args.prefix().is_empty() {
                 output::warn(
                     settings.mode,
-                    &format!("no key of the input begins with {}", escape(args.prefix())),
+                    &format!(
+                        "no key of the input begins with {}. To put keys under a prefix, use \
+                         --namespace",
+                        escape(args.prefix())
+                    ),
                 );
             }
             say(|out| output::loaded(out, settings.mode, lines, position))?;
@@ -135,8 +139,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
             drop(clerk); // the next request uses its connection
             // A continued load does not know where the first part began.
             let is_whole = args.from_line == 1 && settings.resume.is_none();
-            match written.filter(|_| is_whole) {
-                Some(WrittenKeys { first, prefix }) => offer_undo(first, &prefix, settings),
+            match written.filter(|_| is_whole).zip(position) {
+                Some((written, last)) => offer_undo(&written, last, settings),
                 None => Ok(()),
             }
         }
@@ -145,15 +149,17 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
 
 /// Prints the `revert` command that undoes a load. It does so even without a terminal, because
 /// nothing else tells the user the log position before the first write.
-fn offer_undo(first: Index, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
+fn offer_undo(written: &WrittenKeys, last: u64, settings: &Settings) -> Result<(), Failure> {
     if matches!(settings.mode, Mode::Json | Mode::Jsonl) {
         return Ok(());
     }
+    let WrittenKeys { first, prefix } = written;
     let keys = prefixes::option(prefix, prefix.is_empty(), "revert")?;
-    let revert = command_line(settings, &format!("revert --to {} {keys}", first.prev().0));
-    let text = match history::can_undo(prefix, first, settings) {
+    let revert =
+        command_line(settings, &format!("revert --to {} --until {last} {keys}", first.prev().0));
+    let text = match history::can_undo(prefix, *first, settings) {
         Some(true) => format!(
-            "an undo also takes back other writes to this range, and lists them first\n\
+            "an undo also takes back other writes during the load, and lists them first\n\
              to undo it: {revert}"
         ),
         Some(false) => "this load is too large to be undone".to_owned(),

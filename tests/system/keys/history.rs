@@ -511,7 +511,9 @@ fn a_load_shows_its_changes_in_a_dry_run_and_prints_an_undo_that_works() {
     let said = run(&cluster, 0, &load).expect_output(&["to undo it: ", "--prefix=app/\n"]).stderr;
     assert_eq!(text(&cluster, "get app/b"), "2");
     let (_, undo) = said.trim_end().rsplit_once(" revert ").expect("a command");
+    text(&cluster, "put app/later 1");
     text(&cluster, &format!("revert {undo} --yes"));
+    text(&cluster, "delete app/later"); // the undo has left it alone
     assert_eq!(text(&cluster, "dump"), before);
 }
 

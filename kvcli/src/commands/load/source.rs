@@ -99,7 +99,7 @@ impl Source {
         match format {
             _ if sample.is_empty() => Some("the input is empty".into()),
             Format::Table(layout) if layout.title_lines > 0 => {
-                Some(format!("skipped {} lines above the header", layout.title_lines))
+                Some(format!("skipped what is above the header in line {}", layout.title_lines + 1))
             }
             Format::Lines if has_return && self.args.lines.is_none() => {
                 Some(format!("the carriage returns of CRLF are not stored; {IF_OLD_DUMP}"))

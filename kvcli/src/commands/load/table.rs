@@ -51,8 +51,8 @@ impl Layout {
         let all = || SEPARATORS.into_iter().flat_map(rows);
         let headers = all().filter(|(_, row)| count(row) == names.len());
         let Some((separator, header)) = headers.min_by_key(|(_, row)| offset(row)) else {
-            let likeliest =
-                all().min_by_key(|(_, row)| (usize::MAX - count(row), row.len() < 2, offset(row)));
+            let likeliest = all()
+                .min_by_key(|(_, row)| (usize::MAX - count(row), filled_len(row) < 2, offset(row)));
             return Err(missing(&likeliest.map(|(_, row)| row).unwrap_or_default(), names));
         };
         let [key, value] = names.map(|name| match places(&header, name)[..] {
@@ -304,6 +304,7 @@ mod tests {
     fn a_malformed_table_is_refused_with_its_line_and_the_cause() {
         for (input, why) in [
             (&b"Title\nid;name\n1;x\n"[..], "no column mail; there are: id, name"),
+            (b"Title,\nkey,value\n", "no column id; there are: key, value"),
             (b"Id,ID,mail\n", "has the column id twice"),
             (b"id,mail\n1,2\n3\n", "line 3: it has 1 fields instead of 2"),
             (b"Title\r\nid,mail\r\n\r\n1,2,5\r\n", "line 4: it has 3 fields instead of 2"),
