@@ -10,6 +10,7 @@ mod exports; // the JSON documents of etcd and Consul
 mod format; // recognises the format
 mod json; // a JSON document as a tree
 mod outcomes; // which lines are done
+mod pending; // the lines that wait to be sent
 mod reader; // the thread that reads the input
 mod record; // what every format is parsed into
 mod redis; // the strings that redis-cli prints
@@ -19,7 +20,6 @@ mod table; // CSV
 mod tree; // the keys of a nested document
 mod yaml; // a YAML document as a tree
 
-use std::collections::VecDeque;
 use std::io;
 
 use anyhow::Context;
@@ -32,15 +32,16 @@ use wire::limits::SESSION_WINDOW;
 pub(crate) use self::args::LoadArgs;
 use self::batch::Batch;
 use self::outcomes::{LineOutcomes, WrittenKeys};
+use self::pending::Pending;
 use self::reader::{Message, Reader};
-use self::record::Record;
+use self::record::{Line, Record};
 use self::source::Source;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk, command_line, resume_command};
 use crate::commands::{backups, history, prefixes};
 use crate::failure::{Failure, Unsettled, request_failure};
-use crate::input::lines::{Expiry, Pair};
+use crate::input::lines::Expiry;
 use crate::output::{self, say};
 
 /// The maximum number of batches in flight, which is as many writes as a session allows.
@@ -69,16 +70,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     clerk.hold_session();
     let fence = settings.resume.map(|token| Fence { token, first: None });
     let outcomes = LineOutcomes::new(args.from_line);
-    let mut load = Load {
-        clerk: &mut clerk,
-        reader,
-        settings,
-        expiring: 0,
-        queue: VecDeque::new(),
-        outcomes,
-        fence,
-        end: None,
-    };
+    let mut load =
+        Load { clerk: &mut clerk, reader, settings, expiring: 0, outcomes, fence, end: None };
     let interrupted = load.run(&interrupts, &mut progress);
     progress.clear();
     if load.expiring > 0 {
@@ -88,7 +81,9 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     }
     load.clerk.unwatch_descriptor(&*load.reader.ready).map_err(request_failure)?;
     load.clerk.unwatch_descriptor(&interrupts).map_err(request_failure)?;
-    let digest = load.outcomes.next().map_or(0, |batch| batch.digest(&settings.namespace));
+    // A resumed load writes its first line alone, so the token does not depend on the batches.
+    let next = load.outcomes.next().map(|line| line.put(&settings.namespace));
+    let digest = next.as_ref().and_then(ResumeToken::digest_of).unwrap_or_default();
     let left = load.clerk.leave_session(digest);
     let unsettled = load.fence.map(|fence| fence.token).or(left);
     let mut outcomes = load.outcomes;
@@ -181,8 +176,6 @@ struct Load<'a> {
     settings: &'a Settings,
     /// The number of keys that were sent with a lease.
     expiring: u64,
-    /// The lines that were read but not sent yet.
-    queue: VecDeque<Record>,
     outcomes: LineOutcomes,
     /// The first write of a resumed load, which makes the cluster refuse delayed writes of the
     /// interrupted one. `None` once it is acknowledged, or if the load is not resumed.
@@ -201,7 +194,7 @@ struct Load<'a> {
 struct Fence {
     token: ResumeToken,
     /// The request number and content of the first line, while it is in flight.
-    first: Option<(RequestNumber, Pair)>,
+    first: Option<(RequestNumber, Line)>,
 }
 
 impl Load<'_> {
@@ -216,7 +209,7 @@ impl Load<'_> {
             }
             let no_more = interrupted
                 || !self.outcomes.failed.is_empty()
-                || (self.end.is_some() && self.queue.is_empty());
+                || (self.end.is_some() && self.outcomes.pending.is_empty());
             if self.outcomes.in_flight.is_empty() && no_more {
                 return Ok(interrupted);
             }
@@ -235,40 +228,25 @@ impl Load<'_> {
         }
     }
 
-    /// Sends batches until `IN_FLIGHT_MAX` are in flight, or no line can be sent.
+    /// Reads as many lines as may be pending, and sends batches until `IN_FLIGHT_MAX` are in flight
+    /// or no line can be sent.
     fn send(&mut self) {
-        while (self.outcomes.in_flight.len() as u64) < IN_FLIGHT_MAX
-            && self.fence.as_ref().is_none_or(|fence| fence.first.is_none())
-            && let Some((number, pair)) = self.take_line(|_| true)
-        {
-            let namespace = &self.settings.namespace;
-            let mut batch = Batch::new(number, pair, namespace);
-            while self.fence.is_none()
-                && let Some((number, pair)) = self.take_line(|p| batch.has_room_for(p, namespace))
+        let namespace = &self.settings.namespace;
+        loop {
+            while self.end.is_none() && !self.outcomes.pending.is_full() && self.fetch() {}
+            if self.outcomes.in_flight.len() as u64 == IN_FLIGHT_MAX
+                || self.fence.as_ref().is_some_and(|fence| fence.first.is_some())
             {
-                batch.push(number, pair, namespace);
+                return;
+            }
+            let pending = &mut self.outcomes.pending;
+            let Some(mut batch) = pending.pop_if(|_| true).map(Batch::new) else { return };
+            while self.fence.is_none()
+                && let Some(line) = pending.pop_if(|line| batch.has_room_for(line, namespace))
+            {
+                batch.push(line);
             }
             self.begin(batch);
-        }
-    }
-
-    /// Takes the next line with a pair, if it has been read and `is_wanted`. A line waits while one
-    /// with the same key is in flight, and so do all lines after it.
-    fn take_line(&mut self, is_wanted: impl Fn(&Pair) -> bool) -> Option<(u64, Pair)> {
-        loop {
-            while self.queue.is_empty() {
-                if self.end.is_some() || !self.fetch() {
-                    return None;
-                }
-            }
-            let keys = &mut self.outcomes.keys_in_flight;
-            let Record { number, pair } = self.queue.pop_front_if(|record| {
-                record.pair.as_ref().is_none_or(|p| is_wanted(p) && keys.insert(p.key.clone()))
-            })?;
-            self.outcomes.last = number;
-            if let Some(pair) = pair {
-                return Some((number, pair));
-            }
         }
     }
 
@@ -279,16 +257,16 @@ impl Load<'_> {
             None => self.clerk.submit(request, timeout),
             Some(fence) if fence.token.is_of(&request) => {
                 let request_number = self.clerk.submit_resumed(fence.token, request, timeout);
-                fence.first = Some((request_number, batch.pairs[0].clone()));
+                fence.first = Some((request_number, batch.first().clone()));
                 request_number
             }
             Some(_) => {
-                self.queue.clear();
-                self.end = Some(Err(Failure::OtherInput(batch.number)));
+                self.outcomes.pending = Pending::default();
+                self.end = Some(Err(Failure::OtherInput(batch.first().number)));
                 return;
             }
         };
-        self.expiring += u64::from(batch.pairs[0].expiry != Expiry::Never);
+        self.expiring += u64::from(batch.lines[0].pair.expiry != Expiry::Never);
         self.outcomes.in_flight.insert(request_number, batch);
     }
 
@@ -303,10 +281,9 @@ impl Load<'_> {
             (Ok(_), _) => self.outcomes.settle(request_number, outcome),
             // The cluster has evicted the earlier load's session, so none of its writes can take
             // effect any more. That includes this line, so send it again in the new session.
-            (Err(ClerkError::Unknown { resume: None, .. }), Some((_, pair))) => {
-                let number = self.outcomes.first;
-                self.outcomes = LineOutcomes::new(number);
-                self.queue.push_front(Record { number, pair: Some(pair) });
+            (Err(ClerkError::Unknown { resume: None, .. }), Some((_, line))) => {
+                self.outcomes.in_flight.clear();
+                self.outcomes.pending.put_back(line);
             }
             (Err(_), _) => {
                 self.outcomes.settle(request_number, outcome);
@@ -319,7 +296,14 @@ impl Load<'_> {
     fn fetch(&mut self) -> bool {
         match self.reader.next() {
             None => return false,
-            Some(Message::Records(records)) => self.queue.extend(records),
+            Some(Message::Records(records)) => {
+                for Record { number, pair } in records {
+                    self.outcomes.last = number;
+                    if let Some(pair) = pair {
+                        self.outcomes.pending.push(Line { number, pair });
+                    }
+                }
+            }
             Some(Message::Warning(warning)) => output::warn(self.settings.mode, &warning),
             Some(Message::End(end)) => self.end = Some(end.map_err(unreadable)),
         }

@@ -137,15 +137,30 @@ fn a_document_is_resumed_with_the_options_that_name_its_format() {
 #[test]
 fn a_load_has_at_most_64_batches_in_flight_and_at_most_one_write_per_key() {
     let node = Fake::new(Behaviour::Mute);
-    let ran = run_reading(&[&node], &lines(10_000), ["--timeout", "2s", "load"]).expect(4);
-    assert_eq!(node.asked().len(), 64, "{ran:?}");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, lines(10_000)).unwrap();
+    let ran =
+        run_at(&[&node], ["--timeout", "3s", "load", file.path().to_str().unwrap()]).expect(4);
+    assert!(ran.stderr.contains(&format!("and {} more of unknown", 64 * 128 - 1)), "{ran:?}");
     let node = Fake::new(Behaviour::Mute);
     let input = b"a\t1\nb\t1\na\t2\nc\t1\n";
     let ran = run_reading(&[&node], input, ["--timeout", "400ms", "load"]).expect(4);
     assert!(
-        node.asked().len() == 1 && ran.stderr.contains("and 1 more of unknown outcome"),
-        "the second line of a waits for the first, and what is behind it too: {ran:?}"
+        ran.stderr.contains("and 2 more of unknown outcome"),
+        "the second line of a waits for the first: {ran:?}"
     );
+}
+
+#[test]
+fn other_keys_pass_a_line_that_waits_and_a_failed_load_is_resumed_at_that_line() {
+    let node = Fake::new(Behaviour::Serves);
+    let twice: String = (0..200).map(|number| format!("k{}\t{number}\n", number / 2)).collect();
+    run_reading(&[&node], twice.as_bytes(), ["load"]).expect(0);
+    assert_eq!((writes(&node), node.value(b"k99")), (2, Some(b"199".to_vec())));
+    node.hold_back_after(1);
+    let input = [&b"a\t1\na\t2\n"[..], &lines(200)].concat();
+    let ran = run_reading(&[&node], &input, ["--timeout", "2s", "load"]).expect(4);
+    assert!(ran.finish().ends_with(" --from-line 2"), "{ran:?}");
 }
 
 #[test]
@@ -195,7 +210,7 @@ fn a_failed_load_is_resumed_where_it_ended() {
     let ran = run_reading(&[&node], &lines(200), ["load"]).expect(3);
     assert!(ran.stderr.ends_with("\n128 lines done, resume with --from-line 129\n"), "{ran:?}");
     assert!(
-        ran.stderr.contains("lines 129 to 200, from key key 0128 on")
+        ran.stderr.contains("line 129, key key 0128, and the 71 lines in its")
             && ran.stderr.contains("--max-data-bytes"),
         "{ran:?}"
     );

@@ -16,7 +16,7 @@ use crate::program::{
 };
 
 /// The input of the loads. Some keys occur twice, so that a delayed write could overwrite a later
-/// value. The first three lines make one batch, for which the others wait.
+/// value. The first line of each key is in one batch, for which the others wait.
 const INPUT: &[u8] = b"a\t1\nb\t1\nc\t1\na\t2\nb\t2\nd\t1\n";
 const LOADED: &[u8] = b"a\t2\nb\t2\nc\t1\nd\t1\n";
 

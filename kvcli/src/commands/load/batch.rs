@@ -1,9 +1,10 @@
 //! The lines that one request of a load writes.
 
+use clerk::Namespace;
 use clerk::internal::Request;
-use clerk::{Namespace, ResumeToken};
 use wire::{TxnBuilder, Write};
 
+use super::record::Line;
 use crate::input::lines::{Expiry, Pair};
 
 /// The maximum number of keys in a batch. Clients of etcd expect no larger transaction, and a full
@@ -13,64 +14,50 @@ const KEYS_MAX: usize = 128;
 /// that much quickly, so other clients hardly wait.
 const LEN_MAX: usize = 64 << 10;
 
-/// Consecutive lines with different keys, which are written in one transaction.
+/// Lines with different keys, which are written in one transaction.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// The number of the first line.
-    pub(super) number: u64,
-    /// The number of the last line.
-    pub(super) last: u64,
-    /// The keys and values, of which there is at least one.
-    pub(super) pairs: Vec<Pair>,
-    /// The size of the keys and values with their namespace, in bytes.
+    /// The lines, of which there is at least one.
+    pub(super) lines: Vec<Line>,
+    /// The size of their keys and values without the namespace, in bytes.
     len: usize,
 }
 
 impl Batch {
-    pub(super) fn new(number: u64, pair: Pair, namespace: &Namespace) -> Batch {
-        Batch { number, last: number, len: len(&pair, namespace), pairs: vec![pair] }
+    pub(super) fn new(line: Line) -> Batch {
+        Batch { len: line.len(), lines: vec![line] }
     }
 
-    /// Returns whether `pair` can join the batch. A key that expires is written alone, because a
+    /// Returns whether `line` can join the batch. A key that expires is written alone, because a
     /// transaction can grant only one lease.
-    pub(super) fn has_room_for(&self, pair: &Pair, namespace: &Namespace) -> bool {
-        self.pairs.len() < KEYS_MAX
-            && self.len + len(pair, namespace) <= LEN_MAX
-            && [&self.pairs[0], pair].iter().all(|pair| pair.expiry == Expiry::Never)
+    pub(super) fn has_room_for(&self, line: &Line, namespace: &Namespace) -> bool {
+        let count = self.lines.len() + 1;
+        count <= KEYS_MAX
+            && self.len + line.len() + count * namespace.prefix().len() <= LEN_MAX
+            && [&self.lines[0], line].iter().all(|line| line.pair.expiry == Expiry::Never)
     }
 
-    pub(super) fn push(&mut self, number: u64, pair: Pair, namespace: &Namespace) {
-        self.last = number;
-        self.len += len(&pair, namespace);
-        self.pairs.push(pair);
+    pub(super) fn push(&mut self, line: Line) {
+        self.len += line.len();
+        self.lines.push(line);
+    }
+
+    /// Returns the line that comes first in the input.
+    pub(super) fn first(&self) -> &Line {
+        self.lines.iter().min_by_key(|line| line.number).expect("a batch has a line")
     }
 
     /// Returns the request that writes the batch.
     pub(super) fn request(&self, namespace: &Namespace) -> Request {
-        if self.pairs.len() == 1 {
-            return self.first_put(namespace);
+        if let [line] = &self.lines[..] {
+            return line.put(namespace);
         }
         let mut transaction = TxnBuilder::default();
-        for Pair { key, value, .. } in &self.pairs {
+        for Line { pair: Pair { key, value, .. }, .. } in &self.lines {
             transaction.write(&namespace.key(key), Write::Put { lease: None, value });
         }
         Request::Write(transaction.build())
     }
-
-    /// Returns the digest for a token that resumes the load at this batch. A resumed load writes its
-    /// first line alone, so the token does not depend on how lines are batched.
-    pub(super) fn digest(&self, namespace: &Namespace) -> u32 {
-        ResumeToken::digest_of(&self.first_put(namespace)).unwrap_or_default()
-    }
-
-    fn first_put(&self, namespace: &Namespace) -> Request {
-        let pair = &self.pairs[0];
-        Request::from(pair.put(&namespace.key(&pair.key)))
-    }
-}
-
-fn len(pair: &Pair, namespace: &Namespace) -> usize {
-    namespace.prefix().len() + pair.key.len() + pair.value.len()
 }
 
 #[cfg(test)]
@@ -83,7 +70,8 @@ mod tests {
         let lasting = Pair::new(b"k".into(), Vec::new()).unwrap();
         let expiring = Pair { expiry: Expiry::AfterMs(1000), ..lasting.clone() };
         let has_room = |first: &Pair, next: &Pair| {
-            Batch::new(1, first.clone(), &namespace).has_room_for(next, &namespace)
+            let line = |pair: &Pair| Line { number: 1, pair: pair.clone() };
+            Batch::new(line(first)).has_room_for(&line(next), &namespace)
         };
         assert!(has_room(&lasting, &lasting));
         assert!(!has_room(&lasting, &expiring) && !has_room(&expiring, &lasting));

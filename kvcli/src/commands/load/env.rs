@@ -3,6 +3,7 @@
 use cli::escape;
 use dotenv::{EnvLoader, EnvSequence, Error};
 
+use super::record::MARK;
 use crate::input::lines::Pair;
 
 /// The maximum size of a `.env` file, in bytes.
@@ -11,6 +12,7 @@ pub(super) const ENV_LEN_MAX: usize = 4 << 20;
 /// Returns the variables of a `.env` file in the order of their names. The last assignment counts.
 /// Fails with a message that has no value in it, since values may be secrets.
 pub(super) fn pairs(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Pair>, String> {
+    let text = text.replace(&format!("\n{MARK}"), "\n");
     let loader = EnvLoader::with_reader(text.as_bytes()).sequence(EnvSequence::InputOnly);
     let variables = loader.substitution(false).load().map_err(|error| match error {
         Error::Parse(error, _) => format!("line {}: {}", error.line(), error.kind()),
@@ -47,7 +49,7 @@ mod tests {
 
     #[test]
     fn variables_keep_their_text_and_nothing_is_substituted() {
-        let file = "\u{feff}# hosts\r\nexport B = two words # why\r\n\r\nA=old\r\nA='$HOME #1'\r\n\
+        let file = "\u{feff}# hosts\r\nexport B = two words # why\r\n\r\nA=old\r\n\u{feff}A='$HOME #1'\r\n\
                     C=\"x\r\ny\\n\"\r\nD=${PATH}/a#b\r\nE=";
         let expected = [
             ("A", "$HOME #1"),

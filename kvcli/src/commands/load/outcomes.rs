@@ -1,6 +1,6 @@
 //! Keeps account of the lines of a load.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use clerk::internal::{Answer, RequestNumber};
 use clerk::{ClerkError, Index};
@@ -9,19 +9,18 @@ use nix::sys::signal::Signal;
 use wire::Written;
 
 use super::batch::Batch;
+use super::pending::Pending;
+use super::record::Line;
 use crate::client;
 use crate::command_line::settings::Settings;
 use crate::failure::Failure;
 
-/// Tracks which lines of a load are in flight, acknowledged or failed.
-#[derive(Debug)]
+/// Tracks which lines of a load are pending, in flight, acknowledged or failed.
 pub(super) struct LineOutcomes {
-    pub(super) first: u64,
-    /// The number of the last line that was sent or skipped.
+    /// The number of the last line that was read.
     pub(super) last: u64,
+    pub(super) pending: Pending,
     pub(super) in_flight: BTreeMap<RequestNumber, Batch>,
-    /// The keys of lines in flight.
-    pub(super) keys_in_flight: HashSet<Vec<u8>>,
     pub(super) acknowledged: u64,
     pub(super) position: Option<u64>,
     /// The log position of the first write and the common prefix of all written keys, which an undo
@@ -42,54 +41,46 @@ pub(super) struct WrittenKeys {
 
 impl LineOutcomes {
     pub(super) fn new(first: u64) -> LineOutcomes {
-        let in_flight = BTreeMap::new();
-        let keys_in_flight = HashSet::new();
-        let failed = BTreeMap::new();
         LineOutcomes {
-            first,
             last: first - 1,
-            in_flight,
-            keys_in_flight,
+            pending: Pending::default(),
+            in_flight: BTreeMap::new(),
             acknowledged: 0,
             position: None,
             written: None,
-            failed,
+            failed: BTreeMap::new(),
         }
     }
 
     pub(super) fn settle(&mut self, number: RequestNumber, outcome: Result<Answer, ClerkError>) {
         let Some(batch) = self.in_flight.remove(&number) else { return };
-        for pair in &batch.pairs {
-            self.keys_in_flight.remove(&pair.key);
-        }
         match outcome.and_then(Answer::decode::<Written>) {
             Ok(written) => {
-                self.acknowledged += batch.pairs.len() as u64;
+                self.acknowledged += batch.lines.len() as u64;
                 self.position = self.position.max(Some(written.position.0));
                 let WrittenKeys { first, prefix } = self.written.get_or_insert_with(|| {
-                    WrittenKeys { first: written.position, prefix: batch.pairs[0].key.clone() }
+                    WrittenKeys { first: written.position, prefix: batch.lines[0].pair.key.clone() }
                 });
                 *first = written.position.min(*first);
-                for pair in &batch.pairs {
+                for Line { pair, .. } in &batch.lines {
+                    self.pending.release(&pair.key);
                     let common = prefix.iter().zip(&pair.key).take_while(|(a, b)| a == b);
                     prefix.truncate(common.count());
                 }
             }
-            Err(error) => drop(self.failed.insert(batch.number, (batch, error))),
+            Err(error) => drop(self.failed.insert(batch.first().number, (batch, error))),
         }
     }
 
     /// Returns the line number up to which all lines are acknowledged or were skipped.
     pub(super) fn done(&self) -> u64 {
-        self.next().map_or(self.last, |batch| batch.number - 1)
+        self.next().map_or(self.last, |line| line.number - 1)
     }
 
-    /// Returns the first batch that was sent and is not acknowledged.
-    pub(super) fn next(&self) -> Option<&Batch> {
-        self.in_flight
-            .values()
-            .chain(self.failed.values().map(|(batch, _)| batch))
-            .min_by_key(|batch| batch.number)
+    /// Returns the first line that was read and is not acknowledged.
+    pub(super) fn next(&self) -> Option<&Line> {
+        let batches = self.in_flight.values().chain(self.failed.values().map(|(batch, _)| batch));
+        batches.map(Batch::first).chain(self.pending.lines()).min_by_key(|line| line.number)
     }
 
     /// Returns the error to report for the load: that of the first line with an unknown outcome, or
@@ -101,22 +92,43 @@ impl LineOutcomes {
     ) -> Option<Failure> {
         let unknown = |error: &ClerkError| matches!(error, ClerkError::Unknown { .. });
         let unknown_batches = self.failed.values().filter(|(_, error)| unknown(error));
-        let unknown_count: usize = unknown_batches.map(|(batch, _)| batch.pairs.len()).sum();
-        let (Batch { number, last, pairs, .. }, error) = self
+        let unknown_count: usize = unknown_batches.map(|(batch, _)| batch.lines.len()).sum();
+        let (number, (batch, error)) = self
             .failed
-            .into_values()
-            .min_by_key(|(batch, error)| (!unknown(error), batch.number))?;
+            .into_iter()
+            .min_by_key(|(number, (_, error))| (!unknown(error), *number))?;
         if let Some(signal) = interrupted {
             return Some(Failure::Interrupted { signal, error, finish: None });
         }
-        let key = escape(&pairs[0].key);
+        let key = escape(&batch.first().pair.key);
         let line = match unknown_count {
-            0 if last > number => format!("lines {number} to {last}, from key {key} on"),
+            0 if batch.lines.len() > 1 => format!(
+                "line {number}, key {key}, and the {} lines in its transaction were not written",
+                batch.lines.len() - 1
+            ),
             0 | 1 => format!("line {number}, key {key}"),
             count => format!("line {number}, key {key}, and {} more of unknown outcome", count - 1),
         };
         let hint =
             client::hint(&error, settings).map_or(line.clone(), |hint| format!("{line}\n{hint}"));
         Some(Failure::Clerk { error, finish: None, hint: Some(hint) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::input::lines::Pair;
+
+    #[test]
+    fn a_line_that_waits_is_not_done_although_later_ones_are() {
+        let mut outcomes = LineOutcomes::new(1);
+        for (number, key) in (1..).zip(["a", "a", "b"]) {
+            outcomes.last = number;
+            outcomes.pending.push(Line { number, pair: Pair::new(key.into(), vec![]).unwrap() });
+        }
+        let sent = std::iter::from_fn(|| outcomes.pending.pop_if(|_| true));
+        assert_eq!(Vec::from_iter(sent.map(|line| line.number)), [1, 3]);
+        assert_eq!(outcomes.done(), 1);
     }
 }

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Read as _};
 
 use super::args::LineForm;
 use super::format::IF_SETTINGS;
-use super::record::{NOT_UTF_8, Record, UNTERMINATED, invalid};
+use super::record::{MARK, NOT_UTF_8, Record, UNTERMINATED, invalid};
 use crate::input::lines::{self, LINE_LEN_MAX, Pair};
 
 /// The advice for a line that may come from a dump in which every byte counts.
@@ -74,6 +74,10 @@ impl<R: BufRead> Lines<R> {
 
     /// Parses the current line, or returns `None` if it is empty.
     fn parse(&mut self, is_terminated: bool) -> Result<Option<Pair>, String> {
+        // Files that were joined have a mark each. Only `scan` prints a key that begins with one.
+        if self.form != Some(LineForm::Escaped) && self.line.starts_with(MARK.as_bytes()) {
+            self.line.drain(..MARK.len());
+        }
         let is_json = self.line.starts_with(b"{");
         let has_return =
             self.form != Some(LineForm::Raw) && self.line.pop_if(|byte| *byte == b'\r').is_some();
@@ -98,7 +102,9 @@ impl<R: BufRead> Lines<R> {
                 Some(other) => Err(format!("{other}. To store the line as it is, {AS_IT_IS}")),
                 None => lines::parse(line),
             },
-            (_, None) if !is_json => lines::parse(line).map_err(|why| why + other_format(line)),
+            (_, None) if !is_json => {
+                lines::parse(line).map_err(|why| why + other_format(line, self.number == 1))
+            }
             _ if self.number == 1 => lines::parse(line).map_err(|why| match is_json {
                 true => format!("{why}. {IF_SETTINGS}"),
                 false => why,
@@ -157,13 +163,14 @@ fn second_reading(line: &[u8], key: &[u8], value: &[u8]) -> Option<&'static str>
 }
 
 /// Returns advice on the format that a line without a tab may have.
-fn other_format(line: &[u8]) -> &'static str {
+fn other_format(line: &[u8], is_first: bool) -> &'static str {
     match line.iter().find(|byte| b"=:,;|#".contains(byte)) {
         Some(b'=') => ". For a .env file, add --env",
         Some(b':') => ". For YAML, add --yaml",
         Some(b'#') => ". For a file with comments, add --env or --yaml",
         Some(_) => ". For CSV, name the columns with --csv KEY,VALUE",
         None if line.starts_with(b"---") => ". For YAML, add --yaml",
+        None if is_first => ". For a table below a title, name its columns with --csv KEY,VALUE",
         None => "",
     }
 }
@@ -216,6 +223,7 @@ mod tests {
             b"\xef\xbb\xbfa\t1\nb\t2\n",
             b"\n  \na\t1\n\t\t\n\r\nb\t2\n\n",
             b"a\t1\n\nb\t2",
+            b"\xef\xbb\xbfa\t1\n\xef\xbb\xbfb\t2\n",
             b"{\"key\":\"a\",\"value\":\"1\"}\r\n\n{\"key\":\"b\",\"value\":\"2\"}",
             &utf_16,
         ] {

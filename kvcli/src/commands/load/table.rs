@@ -7,7 +7,7 @@ use cli::escape;
 use csv::{ByteRecord, ReaderBuilder};
 
 use super::args::CsvColumns;
-use super::record::{NOT_UTF_8, invalid};
+use super::record::{MARK, NOT_UTF_8, invalid};
 use crate::input::lines::Pair;
 
 /// The separators with which a header is looked for.
@@ -72,6 +72,11 @@ impl Layout {
                 "it has {} fields instead of {expected}. A field with a separator needs quotes",
                 row.len()
             ));
+        }
+        if row[0].starts_with(MARK.as_bytes()) {
+            return Err(
+                "it begins with a byte order mark, as if files were joined. Load each".into()
+            );
         }
         if row.iter().map(<[u8]>::trim_ascii).eq(self.header.iter().map(<[u8]>::trim_ascii)) {
             return Err("it repeats the header. Remove it".into());
@@ -305,6 +310,7 @@ mod tests {
         for (input, why) in [
             (&b"Title\nid;name\n1;x\n"[..], "no column mail; there are: id, name"),
             (b"Title,\nkey,value\n", "no column id; there are: key, value"),
+            (b"id,mail\n1,a\n\xef\xbb\xbfid,mail\n", "line 3: it begins with a byte order mark"),
             (b"Id,ID,mail\n", "has the column id twice"),
             (b"id,mail\n1,2\n3\n", "line 3: it has 1 fields instead of 2"),
             (b"Title\r\nid,mail\r\n\r\n1,2,5\r\n", "line 4: it has 3 fields instead of 2"),
