@@ -230,6 +230,9 @@ fn report(outcome: &Outcome, args: &PushArgs, settings: &Settings) -> Result<(),
         output::warn(settings.mode, "this push is too large for the history, and cannot be undone");
     }
     if let Some(undo) = pushed.undo.filter(|_| !matches!(settings.mode, Mode::Json | Mode::Jsonl)) {
+        if conflicts > 0 {
+            output::warn(settings.mode, "an undo also lists the skipped keys, and takes them back");
+        }
         let _ = writeln!(io::stderr(), "to undo it: {undo}"); // ignore errors of stderr
     }
     if conflicts > 0 {

@@ -193,7 +193,7 @@ impl Files {
     fn follow(&mut self, link: Entry) -> Result<Option<Entry>> {
         let Entry { path, real, mut links, .. } = link;
         let Some(target) = self.resolve(&real)? else {
-            self.skipped.insert(path, "it is a link to nothing within the directory");
+            self.skipped.insert(path, "it is a link that is broken, or leads out of the directory");
             return Ok(None);
         };
         links.push(real);
@@ -372,6 +372,15 @@ mod tests {
         assert!(refusal(&dir).contains(".gitignore: line 2 is in another encoding"));
         fs::write(&rules, "a\n[z-a]\n").unwrap();
         assert!(refusal(&dir).contains(".gitignore:2"));
+    }
+
+    #[test]
+    fn braces_in_a_rule_are_literal_as_in_git_and_a_named_class_is_refused() {
+        let rules = ".*\n{{name}}/secret\n*.{bak,tmp}\nb\\{\n";
+        let dir =
+            tree(&[(".gitignore", rules), ("{{name}}/secret", ""), ("a.bak", ""), ("b{", "")]);
+        assert_eq!(names(&read(&dir, "")), "a.bak");
+        assert!(refusal(&tree(&[(".gitignore", "key[[:digit:]]")])).contains("[0-9]"));
     }
 
     #[test]

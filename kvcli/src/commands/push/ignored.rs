@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use cli::escape;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
@@ -46,7 +46,8 @@ impl Ignored {
         let mut rules = GitignoreBuilder::new(".");
         for (number, line) in (1..).zip(text.lines()) {
             let place = || format!("{}:{number}", shown(&path));
-            rules.add_line(None, line).map_err(invalid).with_context(place)?;
+            let line = for_library(line).with_context(place)?;
+            rules.add_line(None, &line).map_err(invalid).with_context(place)?;
         }
         let rules = rules.build().map_err(invalid).with_context(|| shown(&path))?;
         self.by_folder.insert(folder.to_owned(), rules);
@@ -71,4 +72,21 @@ impl Ignored {
         };
         path.ancestors().skip(1).find_map(verdict).unwrap_or(false)
     }
+}
+
+/// Returns a line of git's rules as the library needs it, which takes braces for alternatives. Fails
+/// for a named class, which the library would take for its letters.
+fn for_library(line: &str) -> Result<String> {
+    let has_class = line.split_once("[:").is_some_and(|(_, rest)| rest.contains(":]"));
+    ensure!(!has_class || line.starts_with('#'), "write a class such as [[:digit:]] as [0-9]");
+    let mut pattern = String::new();
+    let mut is_escaped = false;
+    for c in line.chars() {
+        if matches!(c, '{' | '}') && !is_escaped {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    Ok(pattern)
 }
