@@ -92,6 +92,7 @@ pub(crate) fn run(key: &OsStr, settings: &Settings) -> Result<(), Failure> {
             draft.remove();
             return Err(why);
         }
+        (_, Err(why)) if !draft.path().exists() => return Err(why),
         (Err(why), _) | (_, Err(why)) => return Err(retry(why)),
         (Ok(()), Ok(value)) => value,
     };

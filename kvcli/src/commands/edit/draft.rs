@@ -1,5 +1,6 @@
 //! The file in which a value is edited.
 
+use std::borrow::Cow;
 use std::fs::{self, File, Permissions};
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -8,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use cli::words::quote;
+use tempfile::NamedTempFile;
 
 use crate::command_line::settings::state_dir;
 use crate::failure::Failure;
@@ -51,19 +53,20 @@ impl Draft {
         quote(self.path.as_os_str().as_bytes())
     }
 
-    /// Returns the edited value. A line ending that the editor has added is also removed from the
-    /// file, so that `cas --file` stores the same value.
+    /// Returns the edited value. What the editor has added on its own is also removed from the file,
+    /// so that `cas --file` stores the same value.
     pub(super) fn read(&self, original: &[u8]) -> Result<Vec<u8>, Failure> {
-        let mut value = Source::File(self.path.clone()).read()?;
-        let len = without_added_ending(original, &value).len();
+        let saved = Source::File(self.path.clone()).read()?;
+        let value = without_added_ending(original, &in_encoding_of(original, &saved)).to_vec();
         // Of a larger file, only the start was read.
-        if len < value.len() && self.path.metadata().is_ok_and(|it| it.len() == value.len() as u64)
-        {
-            value.truncate(len);
-            // The value is right even if the file cannot be written.
-            let _ =
-                File::options().write(true).open(&self.path).and_then(|it| it.set_len(len as u64));
+        if value == saved || !self.path.metadata().is_ok_and(|it| it.len() == saved.len() as u64) {
+            return Ok(saved);
         }
+        // The value is right even if the file cannot be replaced.
+        let _ = NamedTempFile::new_in(&self.dir).and_then(|mut file| {
+            file.write_all(&value)?;
+            Ok(file.persist(&self.path)?)
+        });
         Ok(value)
     }
 
@@ -86,6 +89,16 @@ fn file_name(key: &[u8]) -> String {
         .map(|byte| if is_plain(byte) { char::from(*byte) } else { '_' })
         .collect();
     if name.trim_matches('.').is_empty() { "value".to_owned() } else { name }
+}
+
+/// Undoes a byte order mark or UTF-16 that an editor has chosen for a value in plain UTF-8.
+fn in_encoding_of<'a>(original: &[u8], edited: &'a [u8]) -> Cow<'a, [u8]> {
+    match text::decode(edited) {
+        Ok(text) if text::decode(original).is_ok_and(|old| old.as_bytes() == original) => {
+            text.into_owned().into_bytes().into()
+        }
+        _ => edited.into(),
+    }
 }
 
 /// Removes the line ending that editors add to a file without one. A new value of several lines is
@@ -121,6 +134,21 @@ mod tests {
         ] {
             let found = without_added_ending(original.as_bytes(), edited.as_bytes());
             assert_eq!(found, saved.as_bytes(), "{original:?} {edited:?}");
+        }
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_stored_only_if_the_value_had_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let cases: [(&[u8], &[u8], &[u8]); 3] = [
+            (b"80", b"\xef\xbb\xbf84\r\n", b"84"),
+            (b"", b"\xff\xfe8\0\r\0\n\0", b"8"),
+            (b"\xef\xbb\xbf80", b"\xef\xbb\xbf84", b"\xef\xbb\xbf84"),
+        ];
+        for (original, edited, stored) in cases {
+            let draft = Draft::create_in(dir.path(), b"k", edited).unwrap();
+            assert_eq!(draft.read(original).unwrap(), stored);
+            assert_eq!(fs::read(draft.path()).unwrap(), stored);
         }
     }
 
