@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Parser};
-use jiff::tz::TimeZone;
 use raft::Index;
 use wire::At;
 
@@ -247,7 +246,7 @@ fn target(text: &str) -> Result<String, String> {
 fn moment(text: &str) -> Result<Moment, cli::TimeError> {
     let at = At::parse(text, |text| match text.eq_ignore_ascii_case("latest") {
         true => Ok(At::Now),
-        false => cli::parse_age_or_time(text, Some(&TimeZone::system())),
+        false => cli::parse_age_or_time(text, cli::local_zone().as_ref()),
     });
     Ok(match at? {
         At::Now => Moment::Latest,

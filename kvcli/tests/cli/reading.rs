@@ -20,6 +20,14 @@ fn node_with(keys: &[&str]) -> Fake {
 }
 
 #[test]
+fn a_local_time_is_refused_if_the_time_zone_is_misspelt() {
+    let mut command = crate::program::command_at(&[&Fake::new(Behaviour::Serves)]);
+    let output = command.env("TZ", "Europe/Berln").args(["get", "k", "--at", "14:30"]).output();
+    let ran = crate::program::CommandOutput::from(output.unwrap()).expect(2);
+    assert!(ran.stderr.contains("your time zone is not known"), "{ran:?}");
+}
+
+#[test]
 fn invisible_characters_are_escaped_for_people_but_not_for_scripts() {
     let node = Fake::new(Behaviour::Serves);
     node.store([("a\u{a0}b".into(), "\u{2764}\u{fe0f}".into())]);

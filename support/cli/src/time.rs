@@ -47,6 +47,12 @@ pub fn parse_age_or_time<T: From<Duration> + From<SystemTime>>(
     }
 }
 
+/// Returns the user's time zone, or `None` if `TZ` names one that is unknown. A machine without any
+/// setting is in UTC.
+pub fn local_zone() -> Option<TimeZone> {
+    TimeZone::try_system().ok().or(std::env::var_os("TZ").is_none().then_some(TimeZone::UTC))
+}
+
 /// Formats a time as the clocks in `zone` show it, with milliseconds. The UTC offset makes it mean
 /// the same in any other zone, and in an hour that the clocks repeat.
 pub fn format_time(time: Timestamp, zone: &TimeZone) -> String {
