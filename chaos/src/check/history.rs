@@ -93,7 +93,8 @@ mod tests {
             let mut rng = fastrand::Rng::with_seed(seed);
             let mut bytes = rng.choice([EDN, LOG]).unwrap().as_bytes().to_vec();
             for _ in 0..rng.usize(1..4) {
-                let (at, from) = (rng.usize(..bytes.len()), rng.usize(..bytes.len()));
+                let at = rng.usize(..bytes.len());
+                let from = rng.usize(..bytes.len());
                 match rng.u8(..3) {
                     0 => drop(bytes.remove(at)),
                     1 => bytes.insert(at, bytes[from]),

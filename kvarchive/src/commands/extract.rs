@@ -56,7 +56,8 @@ pub(crate) fn run(args: &ExtractArgs) -> Result<(), Failure> {
 /// Fails if the file looks like an archive and the target does not.
 fn check_order(args: &ExtractArgs) -> Result<(), Failure> {
     let is_archive = |name: &str| name.contains("://") || Path::new(name).is_dir();
-    let (target, file) = (&args.source.target, args.file.to_string_lossy());
+    let target = &args.source.target;
+    let file = args.file.to_string_lossy();
     if is_archive(&file) && !is_archive(target) {
         return Err(Exit::Usage.with_message(format!(
             "the archive comes first, and then the new file: kvarchive extract {}",

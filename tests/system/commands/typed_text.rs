@@ -116,7 +116,8 @@ fn an_admin_whose_token_has_a_byte_order_mark_can_replace_it() {
 fn endless_input_is_refused_at_a_limit() {
     let dir = unique::directory();
     let data = format!("--data-dir={}", dir.path().join("data").display());
-    let (kvcli, kvnode) = (programs::kvcli(), programs::kvnode());
+    let kvcli = programs::kvcli();
+    let kvnode = programs::kvnode();
     for (program, args) in [
         (&kvcli, &["--config=/dev/zero", "config", "show"][..]),
         (&kvcli, &["--endpoints=127.0.0.1:1", "--token-file=/dev/zero", "get", "k"]),
@@ -175,7 +176,8 @@ fn text_in_an_error_message_cannot_control_the_terminal_or_forge_a_line() {
     let quoted = serde_json::to_string(text).expect("JSON");
     let toml = file("toml", format!("{quoted} = 1"));
     let json = file("json", format!("{{{quoted}: 1}}"));
-    let (kvcli, kvnode) = (programs::kvcli(), programs::kvnode());
+    let kvcli = programs::kvcli();
+    let kvnode = programs::kvnode();
     for (program, args) in [
         (&kvcli, &[text][..]),
         (&kvcli, &["get", "k", "--at", text]),

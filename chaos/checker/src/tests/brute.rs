@@ -338,7 +338,9 @@ fn with_timeouts(rng: &mut Rng) -> Recording {
 /// Runs the two tests for hard searches alone, because no short recording is hard.
 #[test]
 fn the_tests_for_hard_searches_reject_only_what_brute_force_rejects() {
-    let (mut wrong, mut by_sources, mut by_repeats) = (0, 0, 0);
+    let mut wrong = 0;
+    let mut by_sources = 0;
+    let mut by_repeats = 0;
     for seed in (600_000..).take(share(60_000)) {
         let mut rng = Rng::with_seed(seed);
         let recording =

@@ -53,8 +53,8 @@ impl Draft {
         quote(self.path.as_os_str().as_bytes())
     }
 
-    /// Returns the edited value. What the editor has added on its own is also removed from the file,
-    /// so that `cas --file` stores the same value.
+    /// Returns the edited value. What the editor has added on its own is also removed from the
+    /// file, so that `cas --file` stores the same value.
     pub(super) fn read(&self, original: &[u8]) -> Result<Vec<u8>, Failure> {
         let saved = Source::File(self.path.clone()).read()?;
         let value = without_added_ending(original, &in_encoding_of(original, &saved)).to_vec();

@@ -140,7 +140,8 @@ impl<R: BufRead> Iterator for Lines<R> {
 /// The advice for a line whose other reading is not meant.
 const AS_IT_IS: &str = "add --lines text, or --lines raw for a dump of 0.4.0 or earlier";
 
-/// Returns whether a line is blank, or an empty row of a spreadsheet. Spaces before a tab are a key.
+/// Returns whether a line is blank, or an empty row of a spreadsheet. Spaces before a tab are a
+/// key.
 fn is_empty(line: &[u8]) -> bool {
     line.trim_ascii().is_empty() && lines::split(line).is_none_or(|(key, _)| key.is_empty())
 }

@@ -181,8 +181,8 @@ struct Strict<R> {
     /// The line on which the current field begins.
     field_line: u64,
     row_len: u64,
-    /// The lines on which the rows begin that the parser has yet to return. Its own line numbers are
-    /// wrong after an empty line or a carriage return.
+    /// The lines on which the rows begin that the parser has yet to return. Its own line numbers
+    /// are wrong after an empty line or a carriage return.
     row_lines: VecDeque<u64>,
     /// The error to return once the bytes before it have been read.
     error: Option<String>,

@@ -74,8 +74,8 @@ impl Ignored {
     }
 }
 
-/// Returns a line of git's rules as the library needs it, which takes braces for alternatives. Fails
-/// for a named class, which the library would take for its letters.
+/// Returns a line of git's rules as the library needs it, which takes braces for alternatives.
+/// Fails for a named class, which the library would take for its letters.
 fn for_library(line: &str) -> Result<String> {
     let has_class = line.split_once("[:").is_some_and(|(_, rest)| rest.contains(":]"));
     ensure!(!has_class || line.starts_with('#'), "write a class such as [[:digit:]] as [0-9]");
