@@ -234,20 +234,20 @@ mod tests {
 
     #[test]
     fn a_line_with_two_readings_is_refused_and_each_named_option_gives_its_reading() {
-        let cases: [(&[u8], &str, &[u8], &[u8]); 7] = [
-            (b"k\tC:\\temp\n", "--lines escaped", b"k", b"C:\temp"),
-            (b"\"k\"\t\"v\"\n", "--lines quoted", b"k", b"v"),
-            (b"k\t\"{\"\"a\"\":1}\"\n", "--lines quoted", b"k", b"{\"a\":1}"),
-            (b"k\tv\t\t\n", "--lines quoted", b"k", b"v"),
-            (b"k\tM\xfc\n", "--encoding windows-1252", b"k", "Mü".as_bytes()),
-            (b"k\tv\r\nk\tv\n", "--lines text", b"k", b"v"),
-            (b"k\tv\tw\n", "--lines text", b"k", b"v\tw"),
+        let cases: [(&[u8], &str, &[u8]); 7] = [
+            (b"k\tC:\\temp\n", "--lines escaped", b"C:\temp"),
+            (b"\"k\"\t\"v\"\n", "--lines quoted", b"v"),
+            (b"k\t\"{\"\"a\"\":1}\"\n", "--lines quoted", b"{\"a\":1}"),
+            (b"k\tv\t\t\n", "--lines quoted", b"v"),
+            (b"k\tM\xfc\n", "--encoding windows-1252", "Mü".as_bytes()),
+            (b"k\tv\r\nk\tv\n", "--lines text", b"v"),
+            (b"k\tv\tw\n", "--lines text", b"v\tw"),
         ];
-        for (input, option, key, value) in cases {
+        for (input, option, value) in cases {
             let said = load(input, &[]).unwrap_err();
             assert!(said.contains(option) && said.contains("--lines raw"), "{said}");
             let loaded = load(input, &Vec::from_iter(option.split(' '))).unwrap();
-            assert!(loaded.starts_with(&dump([(key, value)])), "{option}: {loaded}");
+            assert!(loaded.starts_with(&dump([(&b"k"[..], value)])), "{option}: {loaded}");
         }
     }
 

@@ -11,7 +11,7 @@ use super::record::{MARK, NOT_UTF_8, invalid};
 use crate::input::lines::Pair;
 
 /// The separators with which a header is looked for.
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The maximum length of a row with all its columns, in bytes.
 const ROW_LEN_MAX: u64 = 16 << 20;
 /// The maximum number of column names in a message.
