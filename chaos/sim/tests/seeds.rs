@@ -353,6 +353,13 @@ fn overwrites_of_a_large_state_are_done_in_time_while_a_majority_is_healthy() {
     }
 }
 
+/// With this seed, a turn begins at the very instant at which the disk stops blocking the leader.
+#[test]
+#[ignore = "full tier"]
+fn a_reply_that_a_blocking_disk_has_delayed_is_not_lost() {
+    assert!(run(&Plan::draw(22, 3, Profile::Large)).snapshots > 0);
+}
+
 /// Runs fresh seeds of a profile with slow or overloaded nodes, and returns their reports. The
 /// profile's own check fails a run in which writes stop for too long.
 fn run_strained(profile: Profile) -> Vec<Report> {

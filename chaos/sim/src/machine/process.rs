@@ -549,6 +549,10 @@ fn turn(world: &mut World, node: usize, kind: TurnKind<'_>) {
     if sent.delayed.iter().chain([&sent.at_once]).any(|sent| sent.requests_read_index) {
         inject::fire_read_triggers(world, node);
     }
+    // A turn can begin at the instant at which a pause ends, before `wake` has sent these.
+    if let Some(earlier) = world.hosts[node].delayed.take() {
+        peers::send_all(world, node, earlier);
+    }
     peers::send_all(world, node, sent.at_once);
     let host = &mut world.hosts[node];
     if driven.is_ok() && host.disk.is_held() && !host.has_request {
