@@ -12,10 +12,11 @@ use tests::{Cluster, CommandOutput, host, wait_until};
 
 use crate::clients::resumed::{resume_command, run_in_shell};
 
-const KEYS: usize = 500;
-const LINES: usize = 20_000;
+/// The number of keys, which is enough for two batches in flight.
+const KEYS: usize = 150;
+const LINES: usize = 60_000;
 
-/// Writes a file that sets every key forty times. Returns its path, and the expected dump after
+/// Writes a file that sets every key 400 times. Returns its path, and the expected dump after
 /// loading it.
 fn file(cluster: &Cluster) -> (PathBuf, Vec<u8>) {
     let mut lines = String::new();
@@ -52,7 +53,7 @@ fn unfinished(
         let applied = |status: &Status| {
             cluster.nodes.iter().filter_map(|node| status.number(&node.name, "applied_index")).max()
         };
-        let enough = applied(&cluster.status()).map(|before| before + KEYS as u64);
+        let enough = applied(&cluster.status()).map(|before| before + 10);
         let mut command = cluster.kvcli_command(endpoints, ["load", "--timeout", timeout]);
         command.arg(path);
         let load = thread::spawn(|| CommandOutput::run(command, b""));

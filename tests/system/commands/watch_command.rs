@@ -120,7 +120,9 @@ fn a_watch_with_blocked_output_stops_on_sigterm_and_resumes_without_gaps() {
         assert_eq!(watching.lines(2), ["state", "complete"]);
         let keys = (0..count).map(|number| format!("{prefix}{number:05}"));
         let value = "v".repeat(value_len);
-        let lines: String = keys.clone().map(|key| format!("{key}\t{value}\n")).collect();
+        // With a lease, each key is a transaction. A resumed watch repeats one that it has begun.
+        let line = |key| format!(r#"{{"key":"{key}","value":"{value}","remaining_ms":3600000}}"#);
+        let lines: String = keys.clone().map(|key| line(key) + "\n").collect();
         cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);
         // More than the pipe takes, so it waits, and the signal must end that.
         process::signal(&watching.child, Signal::SIGTERM);
