@@ -80,7 +80,7 @@ fn a_node_whose_state_differs_from_a_majority_stops_and_names_the_index() {
     assert_eq!(lie.stdout, &CHANGED[..WRITTEN.len()], "it does hold another value");
     // The difference is noticed when the replicas compare their digests, at a multiple of 1024
     // entries. These messages may be lost, so another comparison follows if necessary.
-    let lines = "key\tvalue\n".repeat(1100); // lines with the same key are an entry each
+    let lines = "k\tv\n".repeat(1100); // lines with the same key are an entry each
     let contains = "differs from that of a majority";
     wait_until("the victim says that it differs", WAIT_MAX, || {
         cluster.kvcli_reading(lines.as_bytes(), ["load"]).expect_code(0);

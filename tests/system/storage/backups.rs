@@ -75,8 +75,11 @@ fn a_backup_during_writes_shows_one_point_in_time() {
 #[test]
 fn a_restored_cluster_keeps_keys_and_leases_drops_sessions_and_accepts_new_members() {
     let old = Cluster::start(3);
-    old.kvcli_reading(b"a\t1\nb\t\nc\t\xff\x00\n{\"key\":\"d\",\"value\":\"\\n\"}\n", ["load"])
-        .expect_code(0);
+    old.kvcli_reading(
+        b"a\t1\nb\t\nc\t\xff\x00\n{\"key\":\"d\",\"value\":\"\\n\"}\n",
+        ["load", "--lines=raw"],
+    )
+    .expect_code(0);
     old.kvcli(["append", "a", "2"]).expect_code(0);
     old.kvcli(["put", "--ttl", "1h", "leased", "stays"]).expect_code(0);
     for _ in 0..5 {
