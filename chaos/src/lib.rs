@@ -54,7 +54,7 @@ fn run_command(command: Command) -> Result<Exit, Failure> {
 
 fn print_error(message: &str) {
     // The errors of TOML have several lines, and quote the user's file.
-    let message = Vec::from_iter(message.lines().map(cli::one_line)).join("\n");
+    let message = cli::printable_lines(message);
     // A closed stderr must not change the exit code.
     let _ = writeln!(std::io::stderr(), "chaos: {message}");
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io;
 
 use clerk::{ClerkError, Reason, ResumeToken};
-use cli::{escape, one_line, printable_message};
+use cli::{escape, printable_lines, printable_message};
 use nix::sys::signal::Signal;
 
 use crate::output::json;
@@ -47,7 +47,7 @@ pub(crate) enum Failure {
         unsettled: Option<Unsettled>,
         why: Box<Failure>,
     },
-    /// `kvcli revert` has stopped before all its steps were known to be done.
+    /// A revert, push or edit has stopped before all its writes were known to be done.
     Unfinished {
         why: Box<Failure>,
         /// A message with the progress so far, and the command to run next.
@@ -69,11 +69,6 @@ pub(crate) struct Unsettled {
     pub(crate) line: String,
     /// Whether the resumed load needs the same standard input again.
     pub(crate) reads_stdin: bool,
-}
-
-/// Escapes each line of advice, whose keys and paths are quoted already.
-fn printable_lines(advice: &str) -> String {
-    Vec::from_iter(advice.lines().map(one_line)).join("\n")
 }
 
 impl From<io::Error> for Failure {

@@ -18,6 +18,11 @@ pub fn one_line(text: &str) -> String {
     escape_where(text.as_bytes(), is_unprintable)
 }
 
+/// Escapes each line of `text` as [`one_line`] does, and keeps the line feeds between them.
+pub fn printable_lines(text: &str) -> String {
+    Vec::from_iter(text.lines().map(one_line)).join("\n")
+}
+
 /// Escapes an error message or a warning as [`one_line`] does, but keeps the line feeds that two
 /// spaces follow. A message indents its further lines in that way, so no text that it quotes can
 /// pass for another message.

@@ -19,7 +19,7 @@ mod variables; // misspelt environment variables
 pub mod words; // splits a line into words, and joins words
 
 pub use duration::parse_duration;
-pub use escape::{escape, escape_controls, one_line, printable_message};
+pub use escape::{escape, escape_controls, one_line, printable_lines, printable_message};
 pub use failure::{Failure, OutputExit};
 pub use memory::{are_sockets_charged, memory_limit};
 pub use new_file::{NewFile, NewFileError};

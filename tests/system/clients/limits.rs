@@ -235,7 +235,7 @@ fn a_disk_that_fills_under_large_writes_does_not_stop_the_node() {
             client.put(&format!("first{number:05}"), value(number, 4 << 10)).expect("enough space");
         }
         disk.fill_except(random.u64(0..4 << 20));
-        // 64 lines are pending at once, and one save may contain all of them.
+        // 64 batches are pending at once, and one save may contain all of them.
         let lines = value_lines((16 << 20) / len, len);
         let mut done = 0;
         let ran = repeat("the disk is full", || {

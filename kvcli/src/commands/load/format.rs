@@ -205,13 +205,18 @@ pub(super) const IF_SETTINGS: &str = "To load the fields of one JSON object as k
 
 /// Returns whether the sample begins with a line of a dump in JSON.
 fn is_record(sample: &[u8]) -> bool {
-    let line = sample.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let line = first_line(sample);
     line.starts_with(b"{") && lines::parse(line).is_ok()
 }
 
 fn begins_with_header(sample: &[u8]) -> bool {
-    let line = sample.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let line = first_line(sample);
     lines::split(line).is_some_and(|(key, value)| lines::is_header(key, value))
+}
+
+/// Returns the first line that is not blank, without white space before it.
+fn first_line(sample: &[u8]) -> &[u8] {
+    sample.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default()
 }
 
 fn line_count(sample: &[u8]) -> usize {
