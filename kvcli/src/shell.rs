@@ -108,7 +108,8 @@ pub(crate) fn run_in_demo(controls: &mut Controls<'_>) -> anyhow::Result<()> {
 
 impl Shell<'_> {
     fn script(&self) -> Result<u8, Failure> {
-        let mut input = BufReader::new(text::stream(io::stdin()));
+        let input = text::stream(io::stdin()).map_err(|error| Failure::Local(error.into()))?;
+        let mut input = BufReader::new(input);
         for number in 1.. {
             let Some(line) = read_line(&mut input, number)? else { break };
             let code = match self.interpret(line.as_bytes(), "") {

@@ -34,7 +34,7 @@ enum Format {
 ///
 /// The input cannot be read, exceeds a limit or is malformed. The message names the line.
 pub(super) fn read(input: impl Read) -> Result<History, String> {
-    let mut input = text::stream(input);
+    let mut input = text::stream(input).map_err(|error| error.to_string())?;
     let mut head = Vec::new();
     input.by_ref().take(HEAD_LEN).read_to_end(&mut head).map_err(|error| error.to_string())?;
     let format = format(&String::from_utf8_lossy(&head));

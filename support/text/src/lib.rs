@@ -9,10 +9,11 @@
 
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, BufReader, Cursor, ErrorKind, Read};
 use std::path::Path;
 
 pub use encoding_rs::Encoding;
+use encoding_rs_rw::{DecodingReader, MalformedError};
 
 /// The maximum size of a file of settings, tokens, keys or certificates, in bytes.
 pub const FILE_LEN_MAX: usize = 16 << 20;
@@ -74,20 +75,53 @@ pub fn read_bytes(input: impl Read, len_max: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns a reader of `input` as UTF-8, for input that may not fit in memory. Bytes that are not
-/// UTF-8 pass unchanged, so that the caller can say which record has them.
-pub fn stream(input: impl Read) -> impl Read {
+/// Returns a reader of `input` as UTF-8, for input that may not fit in memory. If the input has no
+/// other encoding, bytes that are not UTF-8 pass unchanged, so that the caller can say which record
+/// has them. In another encoding, a malformed character is an error of the kind `InvalidData`.
+///
+/// # Errors
+///
+/// Fails if the first bytes cannot be read.
+pub fn stream<'a>(input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     stream_as(input, None)
 }
 
-/// Returns a reader like that of `stream`, for input whose `encoding` the user may have named.
-pub fn stream_as(input: impl Read, encoding: Option<&'static Encoding>) -> impl Read {
-    encoding_rs_io::DecodeReaderBytesBuilder::new()
-        .encoding(encoding.filter(|named| *named != encoding_rs::UTF_8))
-        .bom_override(true)
-        .utf8_passthru(true)
-        .strip_bom(true)
-        .build(input)
+/// Returns a reader like that of `stream`, for input whose encoding the user may have `named`.
+///
+/// # Errors
+///
+/// Fails if the first bytes cannot be read.
+pub fn stream_as<'a>(
+    mut input: impl Read + 'a,
+    named: Option<&'static Encoding>,
+) -> io::Result<Box<dyn Read + 'a>> {
+    let mut start = Vec::new();
+    input.by_ref().take(3).read_to_end(&mut start)?;
+    let unmarked = (named.unwrap_or(encoding_rs::UTF_8), 0);
+    let (encoding, mark_len) = Encoding::for_bom(&start).unwrap_or(unmarked);
+    let rest = Cursor::new(start.split_off(mark_len)).chain(input);
+    if encoding == encoding_rs::UTF_8 {
+        return Ok(Box::new(rest));
+    }
+    let decoder = encoding.new_decoder_without_bom_handling();
+    Ok(Box::new(Decoded(DecodingReader::new(BufReader::new(rest), decoder), encoding)))
+}
+
+/// A decoding reader whose error names its encoding.
+struct Decoded<R>(DecodingReader<BufReader<R>>, &'static Encoding);
+
+impl<R: Read> Read for Decoded<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Decoded(reader, encoding) = self;
+        reader.read(buffer).map_err(|error| match MalformedError::wrapped_in(&error) {
+            Some(_) => {
+                let name = encoding.name();
+                let why = format!("the input is not valid {name}, or is cut off in a character");
+                io::Error::new(ErrorKind::InvalidData, why)
+            }
+            None => error,
+        })
+    }
 }
 
 #[cfg(test)]
@@ -105,13 +139,25 @@ mod tests {
             units().flat_map(u16::to_be_bytes).collect(),
         ] {
             assert_eq!(decode(&bytes).unwrap(), text);
-            assert_eq!(io::read_to_string(stream(&bytes[..])).unwrap(), text);
+            assert_eq!(io::read_to_string(stream(&bytes[..]).unwrap()).unwrap(), text);
         }
     }
 
     #[test]
     fn another_encoding_is_refused_with_its_line() {
         assert_eq!(decode(b"a\nM\xfcnchen\n"), Err(NotText { line: 2 }));
+    }
+
+    #[test]
+    fn a_malformed_character_in_a_stream_is_an_error_and_is_not_replaced() {
+        for (bytes, named) in [
+            (&b"\xff\xfea\0\x00\xd8b\0"[..], None),
+            (b"\xff\xfea\0b", None),
+            (b"a\x81 b", Some(encoding_rs::SHIFT_JIS)),
+        ] {
+            let error = io::read_to_string(stream_as(bytes, named).unwrap()).unwrap_err();
+            assert!(error.to_string().starts_with("the input is not valid"), "{error}");
+        }
     }
 
     #[test]

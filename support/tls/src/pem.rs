@@ -50,7 +50,8 @@ impl FileError {
 fn read<T: PemObject>(path: &Path) -> Result<Vec<T>, FileError> {
     // The comments between the sections may be in any encoding.
     let bytes = File::open(path)
-        .and_then(|file| text::read_bytes(text::stream(file), text::FILE_LEN_MAX))
+        .and_then(text::stream)
+        .and_then(|input| text::read_bytes(input, text::FILE_LEN_MAX))
         .map_err(|error| {
             FileError::new(path, format!("{error}. Check its path and its permissions"))
         })?;

@@ -12,6 +12,9 @@ use super::LoadArgs;
 use super::record::{NOT_UTF_8, invalid};
 use crate::input::lines::{Expiry, Pair};
 
+/// The maximum size of an export, in bytes. A default etcd stores no more than that.
+const LEN_MAX: u64 = 2 << 30;
+
 /// A key with its value and attributes, in an export of etcd or Consul. The names with capitals are
 /// those of Consul's HTTP API.
 #[derive(Deserialize)]
@@ -97,9 +100,23 @@ pub(super) fn consul(
     pairs(entries, |key| Some(key.into_bytes()), args, warnings)
 }
 
+/// Fails if an export of `len` bytes is too large to be read into memory.
+pub(super) fn check_len(len: u64) -> io::Result<()> {
+    if len > LEN_MAX {
+        let gib = LEN_MAX >> 30;
+        return Err(invalid(format!(
+            "the export is larger than the limit of {gib} GiB: export one prefix at a time"
+        )));
+    }
+    Ok(())
+}
+
 fn parse<T: DeserializeOwned>(input: impl Read, command: &str) -> io::Result<T> {
-    serde_json::from_reader(BufReader::new(input)).map_err(|error| match error.io_error_kind() {
-        Some(kind) => kind.into(),
+    let mut input = input.take(LEN_MAX + 1);
+    let parsed = serde_json::from_reader(BufReader::new(&mut input));
+    check_len(LEN_MAX + 1 - input.limit())?;
+    parsed.map_err(|error| match error.io_error_kind() {
+        Some(_) => error.into(),
         None if error.is_eof() => invalid(format!("the output of `{command}` is cut off: {error}")),
         None if error.to_string().starts_with("invalid unicode") => {
             invalid(format!("line {}: {NOT_UTF_8}", error.line()))

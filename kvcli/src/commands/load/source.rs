@@ -40,7 +40,7 @@ impl Source {
     ) -> io::Result<Records> {
         let args = &self.args;
         let start = file.metadata()?.is_file().then(|| file.stream_position()).transpose()?;
-        let mut rest = self.decode(pipe);
+        let mut rest = self.decode(pipe)?;
         let sample = format::sample(&mut rest, args)?;
         let format = format::recognise(&sample, args).map_err(|why| self.refuse(&why))?;
         warnings.extend(self.warning(&format, &sample));
@@ -49,13 +49,16 @@ impl Source {
         {
             return Err(self.refuse("--lease-ttl has no effect on this format"));
         }
+        if matches!(format, Format::Etcd | Format::Consul) {
+            exports::check_len(file.metadata()?.len())?;
+        }
         let mut input: Box<dyn BufRead> = Box::new(Cursor::new(sample).chain(rest));
         let pairs = match format {
             Format::Lines | Format::Table(_) | Format::Redis => {
                 if let Some(start) = start {
                     self.stream(input, &format, false)?.try_for_each(|record| record.map(drop))?;
                     file.seek(SeekFrom::Start(start))?;
-                    input = self.decode(file);
+                    input = self.decode(file)?;
                 }
                 return self.stream(input, &format, start.is_none());
             }
@@ -84,8 +87,9 @@ impl Source {
         Ok(Box::new(records.collect::<io::Result<Vec<_>>>()?.into_iter().map(Ok)))
     }
 
-    fn decode(&self, input: impl Read + 'static) -> Box<dyn BufRead> {
-        Box::new(BufReader::with_capacity(READ_LEN, text::stream_as(input, self.args.encoding)))
+    fn decode(&self, input: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
+        let input = text::stream_as(input, self.args.encoding)?;
+        Ok(Box::new(BufReader::with_capacity(READ_LEN, input)))
     }
 
     fn refuse(&self, why: &str) -> io::Error {
@@ -245,6 +249,34 @@ pub(super) mod tests {
             ("dump.json", "a\t1\n"),
         ] {
             assert_eq!(load(content, &[name]).as_deref(), Ok("a\t1\n"), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_file_with_a_malformed_character_is_refused_in_every_format() {
+        let long = "k\tv\n".repeat(100_000);
+        for (text, options) in [
+            ("k\tv\n", &[][..]),
+            (&long, &[]),
+            ("key,value\nk,v\n", &["--csv", "key,value"]),
+            ("k=v\n", &["--env"]),
+            ("k: v\n", &["--yaml"]),
+        ] {
+            let units = [0xfeff].into_iter().chain(text.encode_utf16()).chain([0xd800, 0x0a]);
+            let said = load(Vec::from_iter(units.flat_map(u16::to_le_bytes)), options).unwrap_err();
+            assert!(said.contains("not valid UTF-16LE"), "{said}");
+        }
+    }
+
+    #[test]
+    fn an_export_above_the_limit_is_refused_before_it_is_read() {
+        for (start, option) in [("{\"header\":", "--etcd"), ("[{\"key\":", "--consul")] {
+            let mut file = tempfile::tempfile().unwrap();
+            write!(file, "{start}{}", " ".repeat(1 << 20)).unwrap();
+            file.set_len(3 << 30).unwrap();
+            file.rewind().unwrap();
+            let said = open(file, &[option]).err().unwrap();
+            assert!(said.contains("larger than the limit of 2 GiB"), "{said}");
         }
     }
 
