@@ -294,7 +294,7 @@ impl<W: Write> Printer<W> {
             }
             snapshot::Record::LimitedName(limited) => {
                 let removed =
-                    limited.removed_ms.map(|ms| format!(", removed at {ms}ms since 1970"));
+                    limited.removed_ms.map(|ms| format!(", removed at {}", cli::format_utc(ms)));
                 let name = bytes(limited.name.as_bytes());
                 self.line(format!("    {name} needs roles{}", removed.unwrap_or_default()));
             }

@@ -28,7 +28,7 @@ pub use progress::Progress;
 pub use service::Service;
 pub use size::parse_size;
 pub use table::{pad, table, width};
-pub use time::{TimeError, format_time, local_zone, parse_age_or_time};
+pub use time::{TimeError, format_time, format_utc, local_zone, parse_age_or_time, timestamp};
 pub use unnamed_file::{PostponedSignals, UNFINISHED, UnnamedFile};
 pub use usage::printable_usage;
 pub use variables::{unknown_option_variables, unknown_variables};

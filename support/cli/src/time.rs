@@ -59,6 +59,18 @@ pub fn format_time(time: Timestamp, zone: &TimeZone) -> String {
     format!("{:.3}", time.display_with_offset(zone.to_offset(time)))
 }
 
+/// Converts milliseconds since 1970 to a `Timestamp`. A time too large for that type becomes
+/// `Timestamp::MAX`, in the year 9999.
+pub fn timestamp(wall_ms: u64) -> Timestamp {
+    let exact = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    exact.unwrap_or(Timestamp::MAX)
+}
+
+/// Formats milliseconds since 1970 in UTC, so that `--at` accepts the time.
+pub fn format_utc(wall_ms: u64) -> String {
+    format!("{:.3}", timestamp(wall_ms))
+}
+
 fn parse_time(
     text: &str,
     now: Timestamp,
