@@ -26,7 +26,7 @@ pub(crate) fn run<T: FromAnswer>(
     request: TypedRequest<T>,
     settings: &Settings,
 ) -> Result<T, Failure> {
-    run_write(clerk, request, settings, |_| String::new())
+    run_with_grace(clerk, request, &Interrupts::catch()?, Duration::ZERO, settings)
 }
 
 /// Runs one request until it finishes, times out or is interrupted. `finish` returns the command
@@ -42,14 +42,29 @@ pub(crate) fn run_write<T: FromAnswer>(
     settings: &Settings,
     finish: impl Fn(&ResumeToken) -> String,
 ) -> Result<T, Failure> {
-    let interrupts = Interrupts::catch()?;
-    let hint = |error: &ClerkError| hint(error, settings);
-    let wrap = |error: ClerkError| Failure::Clerk {
-        finish: error.resume().map(&finish),
-        hint: hint(&error),
-        error,
-    };
-    clerk.watch_descriptor(&interrupts).map_err(wrap)?;
+    let outcome = run_with_grace(clerk, request, &Interrupts::catch()?, Duration::ZERO, settings);
+    outcome.map_err(|mut failure| {
+        if let Failure::Clerk { error, finish: line, .. }
+        | Failure::Interrupted { error, finish: line, .. } = &mut failure
+        {
+            *line = error.resume().map(finish);
+        }
+        failure
+    })
+}
+
+/// Runs one request, and cancels it if it still has no answer `grace` after a signal. A failure has
+/// no command that resumes it, and is otherwise like those of [`run_write`].
+pub(crate) fn run_with_grace<T: FromAnswer>(
+    clerk: &mut Driver,
+    request: TypedRequest<T>,
+    interrupts: &Interrupts,
+    grace: Duration,
+    settings: &Settings,
+) -> Result<T, Failure> {
+    let wrap =
+        |error: ClerkError| Failure::Clerk { finish: None, hint: hint(&error, settings), error };
+    clerk.watch_descriptor(interrupts).map_err(wrap)?;
     let began = Instant::now();
     let request_number = match settings.resume {
         Some(token) => clerk.submit_resumed(token, request.into(), settings.request_timeout()),
@@ -57,8 +72,11 @@ pub(crate) fn run_write<T: FromAnswer>(
     };
     let mut told = !io::stderr().is_terminal();
     let mut interrupted = false;
+    let mut cancel_at: Option<Instant> = None;
     let outcome = loop {
-        let wait = if told {
+        let wait = if let Some(time) = cancel_at {
+            time.saturating_duration_since(Instant::now())
+        } else if told {
             Duration::from_secs(3600)
         } else {
             WAIT_NOTICE_DELAY.saturating_sub(began.elapsed())
@@ -75,6 +93,9 @@ pub(crate) fn run_write<T: FromAnswer>(
         }
         if interrupts.take_pending() {
             interrupted = true;
+            cancel_at.get_or_insert(Instant::now() + grace);
+        }
+        if cancel_at.take_if(|time| *time <= Instant::now()).is_some() {
             clerk.cancel(request_number);
         }
         if !told && began.elapsed() >= WAIT_NOTICE_DELAY {
@@ -82,13 +103,9 @@ pub(crate) fn run_write<T: FromAnswer>(
             eprintln!("{}", waiting_message(clerk, request_number, settings));
         }
     };
-    clerk.unwatch_descriptor(&interrupts).map_err(wrap)?;
+    clerk.unwatch_descriptor(interrupts).map_err(wrap)?;
     outcome.and_then(T::from_answer).map_err(|error| match interrupted {
-        true => Failure::Interrupted {
-            signal: interrupts.last(),
-            finish: error.resume().map(&finish),
-            error,
-        },
+        true => Failure::Interrupted { signal: interrupts.last(), finish: None, error },
         false => wrap(error),
     })
 }

@@ -76,6 +76,11 @@ impl Interrupts {
         self.signal().is_some()
     }
 
+    /// Returns the latest signal that this guard has received, whether it was taken or not.
+    pub(crate) fn received(&self) -> Option<Signal> {
+        self.signal().or(self.last.get())
+    }
+
     /// Returns the signal that was received last, or SIGINT if there was none.
     pub(crate) fn last(&self) -> Signal {
         self.last.get().unwrap_or(Signal::SIGINT)

@@ -6,6 +6,7 @@ pub(crate) mod diff; // `kvcli diff`
 pub(crate) mod local_clock; // checks a time against this machine's clock
 pub(crate) mod reads; // reads at any position
 pub(crate) mod revert; // `kvcli revert`
+pub(crate) mod undo; // the `revert` that undoes a push or a load
 
 use std::io::{self, Write as _};
 use std::time::Duration;

@@ -31,15 +31,16 @@ use wire::limits::SESSION_WINDOW;
 
 pub(crate) use self::args::LoadArgs;
 use self::batch::Batch;
-use self::outcomes::{LineOutcomes, WrittenKeys};
+use self::outcomes::LineOutcomes;
 use self::pending::Pending;
 use self::reader::{Message, Reader};
 use self::record::{Line, Record};
 use self::source::Source;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
-use crate::command_line::settings::{Settings, clerk, command_line, resume_command};
-use crate::commands::{backups, history, prefixes};
+use crate::command_line::settings::{Settings, clerk, resume_command};
+use crate::commands::backups;
+use crate::commands::history::undo::OwnWrites;
 use crate::failure::{Failure, Unsettled, request_failure};
 use crate::input::lines::Expiry;
 use crate::output::{self, say};
@@ -87,10 +88,11 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     let left = load.clerk.leave_session(digest);
     let unsettled = load.fence.map(|fence| fence.token).or(left);
     let mut outcomes = load.outcomes;
-    let written = outcomes.written.take();
+    let writes = std::mem::take(&mut outcomes.writes);
+    let prefix = outcomes.prefix.take().unwrap_or_default();
     let done = outcomes.done();
     let lines = outcomes.acknowledged;
-    let position = outcomes.position;
+    let has_only_skipped = args.from_line > 1 && outcomes.last < args.from_line;
     let why = match interrupted {
         Err(failure) => Some(failure),
         Ok(true) => {
@@ -106,6 +108,8 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
     };
     match why {
         Some(why @ Failure::OtherInput(_)) => Err(why), // no line of this input was loaded
+        // The skipped lines may not even exist, so they do not count as done.
+        Some(why @ Failure::Usage(_)) if has_only_skipped && unsettled.is_none() => Err(why),
         Some(why) => {
             let unsettled = unsettled.map(|token| {
                 let line = resume_command(
@@ -128,37 +132,27 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
                     ),
                 );
             }
-            say(|out| output::loaded(out, settings.mode, lines, position))?;
+            say(|out| output::loaded(out, settings.mode, lines, writes.last()))?;
             let rate = output::rate(lines, progress.elapsed());
             output::summary(&mut io::stderr(), settings.mode, &rate)?;
             drop(clerk); // the next request uses its connection
             // A continued load does not know where the first part began.
             let is_whole = args.from_line == 1 && settings.resume.is_none();
-            match written.filter(|_| is_whole).zip(position) {
-                Some((written, last)) => offer_undo(&written, last, settings),
-                None => Ok(()),
-            }
+            if is_whole { offer_undo(&writes, &prefix, settings) } else { Ok(()) }
         }
     }
 }
 
 /// Prints the `revert` command that undoes a load. It does so even without a terminal, because
 /// nothing else tells the user the log position before the first write.
-fn offer_undo(written: &WrittenKeys, last: u64, settings: &Settings) -> Result<(), Failure> {
+fn offer_undo(writes: &OwnWrites, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     if matches!(settings.mode, Mode::Json | Mode::Jsonl) {
         return Ok(());
     }
-    let WrittenKeys { first, prefix } = written;
-    let keys = prefixes::option(prefix, prefix.is_empty(), "revert")?;
-    let revert =
-        command_line(settings, &format!("revert --to {} --until {last} {keys}", first.prev().0));
-    let text = match history::can_undo(prefix, *first, settings) {
-        Some(true) => format!(
-            "an undo also takes back other writes during the load, and lists them first\n\
-             to undo it: {revert}"
-        ),
-        Some(false) => "this load is too large to be undone".to_owned(),
-        None => return Ok(()),
+    let text = match writes.undo(prefix, settings) {
+        Ok(Some(command)) => format!("to undo it: {command}"),
+        Ok(None) => return Ok(()),
+        Err(why) => format!("this load {why}"),
     };
     Ok(output::summary(&mut io::stderr(), settings.mode, &text)?)
 }

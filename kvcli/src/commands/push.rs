@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use clerk::{Index, KeyRecord, RangeRead};
+use clerk::{ClerkError, Index, KeyRecord, RangeRead};
 use cli::escape;
 use cli::words::quote;
 use serde::Serialize;
@@ -23,7 +23,7 @@ use super::history::reads::Records;
 use super::plan::apply::{self, Outcome};
 use super::plan::step::{self, Step};
 use super::plan::{Consent, Planner, Skipped};
-use super::{history, prefixes, stored_key};
+use super::{prefixes, stored_key};
 use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, command_line};
@@ -84,11 +84,6 @@ impl PushArgs {
         command_line(settings, &format!("push {option}{flags} {dir}{prefix}"))
     }
 
-    /// Returns the command line that reverts the keys of this push, given the options for its span.
-    fn revert_command(&self, span: &str, settings: &Settings) -> String {
-        command_line(settings, &format!("revert {span} {}", self.keys_option()))
-    }
-
     /// Returns the option with which `revert` and `delete` select the keys of this push.
     fn keys_option(&self) -> String {
         prefixes::option(self.prefix(), self.all, "push").unwrap_or_default()
@@ -133,7 +128,7 @@ pub(crate) fn run(args: &PushArgs, settings: &Settings) -> Result<(), Failure> {
             count => Err(Failure::No(format!("a push would change {}", key_count(count)))),
         };
     }
-    // A signal between two requests ends the next one, so that the progress is reported.
+    // No signal may end the process before it has reported its progress.
     let _interrupts = Interrupts::catch()?;
     let mut outcome = Outcome::new("pushed", Skipped::default());
     write(&steps, seen_at, &mut outcome, args, settings)?;
@@ -205,34 +200,36 @@ fn write(
     }
     apply::in_batches(steps, |_, _| Ok(()), outcome, settings).map_err(|why| {
         let again = args.command("--yes", settings);
-        // The last transaction may have run, so the end of the push is not known.
-        let before = outcome.first.map_or(seen_at, Index::prev);
-        let undo = args.revert_command(&format!("--to {}", before.0), settings);
-        let next = format!("{}; finish with: {again}\nto undo it: {undo}", outcome.so_far(steps));
+        let mut next = format!("{}; finish with: {again}", outcome.so_far(steps));
+        if let Ok(Some(undo)) = outcome.writes.undo_offline(args.prefix(), settings) {
+            next += &format!("\nto undo it: {undo}");
+        }
+        if let Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
+        | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. } = why
+        {
+            let known = outcome.writes.last().unwrap_or(seen_at.0);
+            let later = format!("revert --to {known} {} --dry-run", args.keys_option());
+            let later = command_line(settings, &later);
+            next +=
+                &format!("\none more transaction may have run; to see all later changes: {later}");
+        }
         Failure::Unfinished { why: why.into(), next }
     })
 }
 
 /// Prints the result, and how to undo it. Fails if a key was skipped.
 fn report(outcome: &Outcome, args: &PushArgs, settings: &Settings) -> Result<(), Failure> {
-    let position = outcome.last.map(|last| last.0);
-    let is_final = outcome
-        .first
-        .is_some_and(|first| history::can_undo(args.prefix(), first, settings) == Some(false));
-    let undo = outcome.first.zip(position).filter(|_| !is_final).map(|(first, last)| {
-        args.revert_command(&format!("--to {} --until {last}", first.prev().0), settings)
-    });
+    let position = outcome.writes.last();
+    let undo = outcome.writes.undo(args.prefix(), settings);
     // A key whose lease has ended is gone, so that is a change, too.
     let conflicts = outcome.skipped.conflicts + outcome.skipped.expired;
-    let pushed = Pushed { pushed: outcome.written, conflicts, position, undo };
+    let command = undo.clone().unwrap_or_default();
+    let pushed = Pushed { pushed: outcome.written, conflicts, position, undo: command };
     outcome.report(&pushed, settings.mode)?;
-    if is_final {
-        output::warn(settings.mode, "this push is too large for the history, and cannot be undone");
+    if let Err(why) = undo {
+        output::warn(settings.mode, &format!("this push {why}"));
     }
     if let Some(undo) = pushed.undo.filter(|_| !matches!(settings.mode, Mode::Json | Mode::Jsonl)) {
-        if conflicts > 0 {
-            output::warn(settings.mode, "an undo also lists the skipped keys, and takes them back");
-        }
         let _ = writeln!(io::stderr(), "to undo it: {undo}"); // ignore errors of stderr
     }
     if conflicts > 0 {

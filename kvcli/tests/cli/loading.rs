@@ -226,6 +226,7 @@ fn a_start_line_after_the_end_of_the_input_is_an_error() {
     run_reading(&[&node], &lines(3), ["load", "--from-line", "4"]).expect(0);
     let ran = run_reading(&[&node], &lines(3), ["load", "--from-line", "5"]).expect(2);
     assert!(ran.stderr.contains("there are only 3 lines"), "{ran:?}");
+    assert!(!ran.stderr.contains("lines done"), "{ran:?}");
     run_reading(&[&node], &lines(3), ["load", "--from-line", "0"]).expect(2);
     assert_eq!(writes(&node), 0);
 }

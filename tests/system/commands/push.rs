@@ -143,7 +143,7 @@ fn a_large_push_says_that_it_is_not_atomic_and_takes_few_transactions() {
     assert_eq!(text(&cluster, "scan --count"), "0\n");
 }
 
-/// `strace` sends the signal just before a request, and before a later one in each round.
+/// `strace` sends the signal with a request, and with a later one in each round.
 #[test]
 fn an_interrupted_push_says_how_to_finish_and_how_to_undo_it() {
     if host::lacks("ptrace", "an_interrupted_push_says_how_to_finish_and_how_to_undo_it") {
@@ -152,17 +152,21 @@ fn an_interrupted_push_says_how_to_finish_and_how_to_undo_it() {
     let cluster = Cluster::start(1);
     let dir = create(&cluster, numbered(1100, "v"));
     let interrupted = (1..50).find_map(|call| {
-        let strace = format!("strace -o /dev/null -e inject=signalfd4:signal=TERM:when={call}");
+        let strace = format!("strace -o /dev/null -e inject=sendto:signal=TERM:when={call}");
         let endpoints = cluster.endpoints();
         let line = format!("{strace} kvcli --endpoints {endpoints} push {dir} p/ --yes");
         let ran = CommandOutput::run(programs::bash(&line), b"").expect_code(143);
-        ran.stderr.contains("to undo it").then_some(ran)
+        ran.stderr.contains("finish with").then_some(ran)
     });
-    let interrupted = interrupted.expect("a signal before a transaction");
+    let interrupted = interrupted.expect("a signal during a transaction");
+    after(&cluster, &["put p/later theirs"]);
+    // On a very slow machine, the answer to the transaction may come too late.
+    if !interrupted.stderr.contains("may have run") {
+        follow_advice(&cluster, &interrupted, "to undo it: ", "--yes");
+        assert_eq!(text(&cluster, "dump"), "p/later\ttheirs\n");
+    }
     follow_advice(&cluster, &interrupted, "finish with: ", "");
-    assert_eq!(text(&cluster, "scan --count"), "1100\n");
-    follow_advice(&cluster, &interrupted, "to undo it: ", "--yes");
-    assert_eq!(text(&cluster, "scan --count"), "0\n");
+    assert_eq!(text(&cluster, "scan --count"), "1101\n");
 }
 
 #[test]

@@ -518,6 +518,29 @@ fn a_load_shows_its_changes_in_a_dry_run_and_prints_an_undo_that_works() {
 }
 
 #[test]
+fn the_undo_of_a_load_leaves_alone_what_others_wrote_between_its_transactions() {
+    let cluster = Cluster::start(1);
+    after(&cluster, &["put p/a old", "put p/b old", "put p/c old"]);
+    let script = r#"
+        line() { printf '%s\tnew\n' $1; until [ "$(kvcli get $1)" = new ]; do :; done; }
+        {
+            line p/a
+            kvcli put elsewhere theirs >&2
+            line p/b
+            kvcli put p/b theirs >&2
+            kvcli put p/other theirs >&2
+            line p/c
+        } | kvcli load"#;
+    let mut load = programs::bash(script);
+    load.env("KVCLI_ENDPOINTS", cluster.endpoints());
+    let loaded = CommandOutput::run(load, b"").expect_code(0).expect_output(&["--except"]);
+    let (_, undo) = loaded.stderr.trim_end().rsplit_once(" revert ").expect("a command");
+    assert!(!undo.contains(','), "the write of another prefix needs no exception: {undo}");
+    run(&cluster, 0, &format!("revert {undo} --yes")).expect_output(&["left alone: p/b"]);
+    assert_eq!(text(&cluster, "dump p/"), "p/a\told\np/b\ttheirs\np/c\told\np/other\ttheirs\n");
+}
+
+#[test]
 fn a_dry_run_compares_more_values_than_fit_into_one_reply() {
     let cluster = Cluster::start(1);
     for key in ["a", "b", "c"] {

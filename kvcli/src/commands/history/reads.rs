@@ -22,12 +22,8 @@ pub(crate) fn ask<T: FromAnswer>(
     client::run(&mut *clerk(settings)?, request, settings).map_err(explain)
 }
 
-/// Adjusts an error for a read of the key history: removes the resume command, and adds advice if
-/// the log position is no longer kept.
+/// Adds advice to the error of a read if its log position is no longer kept.
 pub(crate) fn explain(mut failure: Failure) -> Failure {
-    if let Failure::Clerk { finish, .. } | Failure::Interrupted { finish, .. } = &mut failure {
-        *finish = None;
-    }
     if let Failure::Clerk { error: ClerkError::PositionGone { oldest }, hint, .. } = &mut failure {
         *hint = Some(format!(
             "the oldest position that can be read is {}, and a role shows nothing from before its \

@@ -24,6 +24,7 @@ use self::archive::ArchiveArgs;
 use self::plan_file::{PlanFile, SavedPlan};
 use self::span::Undo;
 use super::diff::{Difference, Differences, Sides};
+use super::undo::{Gap, except_option};
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{parse_at, parse_ttl};
 use crate::commands::plan::apply::{self, Outcome};
@@ -53,6 +54,10 @@ pub(crate) struct RevertArgs {
     /// written since.
     #[arg(long, value_name = "WHEN", value_parser = parse_at)]
     until: Option<At>,
+    /// Also leave alone the keys that were written at these positions, such as 105,110-112.
+    #[arg(long, value_name = "POSITIONS", value_delimiter = ',')]
+    #[arg(requires = "until", conflicts_with = "archive")]
+    except: Vec<Gap>,
     #[command(flatten)]
     archive: ArchiveArgs,
     #[command(flatten)]
@@ -139,7 +144,7 @@ struct Plan {
     steps: Vec<Step>,
     /// The number of keys that are left out because of their lease.
     expired: usize,
-    /// The number of keys that were written after `--until`.
+    /// The number of keys that were written after `--until`, or at a position of `--except`.
     left_alone: usize,
     /// The position at which the present keys were read.
     seen: Index,
@@ -161,13 +166,14 @@ fn plan(keys: RangeRead, args: &RevertArgs, settings: &Settings) -> Result<Plan,
     };
     let span = Sides { before: target, after: until };
     let Undo { positions, end, differences, left_alone } =
-        Undo::find(&keys, &span, &args.archive, settings)?;
+        Undo::find(&keys, &span, &args.except, &args.archive, settings)?;
     let summary = format!("the span: after position {}, up to {}", positions.after.0, end.0);
     output::summary(&mut io::stderr(), settings.mode, &summary)?;
     let (steps, expired) = make_steps(differences.into_iter().map(Ok), &positions, args, settings)?;
-    let reasons = left_alone.iter().map(|key| (escape(key), "it was written since"));
+    let reasons = left_alone.iter().map(|(key, why)| (escape(key), *why));
     args.consent.name_all("left alone", &Vec::from_iter(reasons), settings.mode);
-    let source = format!("--to {} --until {}{}", positions.after.0, end.0, args.archive.words());
+    let options = except_option(&args.except) + &args.archive.words();
+    let source = format!("--to {} --until {}{options}", positions.after.0, end.0);
     Ok(Plan { steps, expired, left_alone: left_alone.len(), seen: positions.before, source })
 }
 
@@ -240,7 +246,7 @@ fn report(outcome: &Outcome, settings: &Settings) -> Result<(), Failure> {
         skipped: Skipped,
         position: Option<u64>,
     }
-    let position = outcome.last.map(|last| last.0);
+    let position = outcome.writes.last();
     let document = Reverted { reverted: outcome.written, skipped: outcome.skipped, position };
     outcome.report(&document, settings.mode)
 }

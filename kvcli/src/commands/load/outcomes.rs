@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use clerk::ClerkError;
 use clerk::internal::{Answer, RequestNumber};
-use clerk::{ClerkError, Index};
 use cli::escape;
 use nix::sys::signal::Signal;
 use wire::Written;
@@ -13,6 +13,7 @@ use super::pending::Pending;
 use super::record::Line;
 use crate::client;
 use crate::command_line::settings::Settings;
+use crate::commands::history::undo::OwnWrites;
 use crate::failure::Failure;
 
 /// Tracks which lines of a load are pending, in flight, acknowledged or failed.
@@ -22,21 +23,10 @@ pub(super) struct LineOutcomes {
     pub(super) pending: Pending,
     pub(super) in_flight: BTreeMap<RequestNumber, Batch>,
     pub(super) acknowledged: u64,
-    pub(super) position: Option<u64>,
-    /// The log position of the first write and the common prefix of all written keys, which an undo
-    /// needs.
-    pub(super) written: Option<WrittenKeys>,
+    pub(super) writes: OwnWrites,
+    /// The longest common prefix of the written keys, which an undo needs.
+    pub(super) prefix: Option<Vec<u8>>,
     pub(super) failed: BTreeMap<u64, (Batch, ClerkError)>,
-}
-
-/// The first log position and the common key prefix of a load's acknowledged writes, for the
-/// command that undoes it.
-#[derive(Debug)]
-pub(super) struct WrittenKeys {
-    /// The log position of the earliest write.
-    pub(super) first: Index,
-    /// The longest common prefix of the written keys.
-    pub(super) prefix: Vec<u8>,
 }
 
 impl LineOutcomes {
@@ -46,8 +36,8 @@ impl LineOutcomes {
             pending: Pending::default(),
             in_flight: BTreeMap::new(),
             acknowledged: 0,
-            position: None,
-            written: None,
+            writes: OwnWrites::default(),
+            prefix: None,
             failed: BTreeMap::new(),
         }
     }
@@ -57,11 +47,8 @@ impl LineOutcomes {
         match outcome.and_then(Answer::decode::<Written>) {
             Ok(written) => {
                 self.acknowledged += batch.lines.len() as u64;
-                self.position = self.position.max(Some(written.position.0));
-                let WrittenKeys { first, prefix } = self.written.get_or_insert_with(|| {
-                    WrittenKeys { first: written.position, prefix: batch.lines[0].pair.key.clone() }
-                });
-                *first = written.position.min(*first);
+                self.writes.add(written.position);
+                let prefix = self.prefix.get_or_insert_with(|| batch.lines[0].pair.key.clone());
                 for Line { pair, .. } in &batch.lines {
                     self.pending.release(&pair.key);
                     let common = prefix.iter().zip(&pair.key).take_while(|(a, b)| a == b);

@@ -3,22 +3,28 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::time::Duration;
 
 use clerk::internal::{Records, requests};
-use clerk::{ClerkError, Index, KeyRecord, RejectedReason};
+use clerk::{ClerkError, KeyRecord, RejectedReason};
 use cli::Progress;
 use cli::escape;
 use serde::Serialize;
-use wire::{Op, TxnBuilder, WriteOutcome};
+use wire::{Op, TxnBuilder, WriteOutcome, Written};
 
 use super::Skipped;
 use super::leases::{LiveLeases, NewLeases};
 use super::step::{self, Step};
+use crate::client::{self, interrupts::Interrupts};
 use crate::command_line::Mode;
-use crate::command_line::settings::Settings;
+use crate::command_line::settings::{Settings, clerk};
 use crate::commands::history::reads::ask;
+use crate::commands::history::undo::OwnWrites;
 use crate::failure::Failure;
 use crate::output;
+
+/// How long a transaction may still take after a signal. Its answer says what there is to undo.
+const GRACE: Duration = Duration::from_secs(1);
 
 /// The result of a plan so far.
 pub(crate) struct Outcome {
@@ -27,15 +33,12 @@ pub(crate) struct Outcome {
     /// The number of keys that are as the plan wants them.
     pub(crate) written: usize,
     pub(crate) skipped: Skipped,
-    /// The log position of the first write, if there was one.
-    pub(crate) first: Option<Index>,
-    /// The log position of the last write, if there was one.
-    pub(crate) last: Option<Index>,
+    pub(crate) writes: OwnWrites,
 }
 
 impl Outcome {
     pub(crate) fn new(done: &'static str, skipped: Skipped) -> Outcome {
-        Outcome { done, written: 0, skipped, first: None, last: None }
+        Outcome { done, written: 0, skipped, writes: OwnWrites::default() }
     }
 
     /// Formats the progress through `steps`, such as "3 of 5 keys reverted".
@@ -86,7 +89,7 @@ pub(crate) fn at_once(
     settings: &Settings,
 ) -> Result<(), Failure> {
     let done = outcome.done;
-    match write(&Vec::from_iter(steps), outcome, settings) {
+    match write(&Vec::from_iter(steps), outcome, &Interrupts::catch()?, settings) {
         Ok(None) => Ok(()),
         Ok(Some(obstacle)) => Err(Failure::No(format!(
             "nothing was {done}: {}. Run the command again for a new plan",
@@ -94,7 +97,7 @@ pub(crate) fn at_once(
         ))),
         Err(
             why @ (Failure::Clerk { error: ClerkError::Unknown { .. }, .. }
-            | Failure::Interrupted { .. }),
+            | Failure::Interrupted { error: ClerkError::Unknown { .. }, .. }),
         ) => Err(Failure::Unfinished {
             why: why.into(),
             next: format!("all keys are {done}, or none. To see which: {dry_run}"),
@@ -112,10 +115,11 @@ pub(crate) fn in_batches(
     outcome: &mut Outcome,
     settings: &Settings,
 ) -> Result<(), Failure> {
+    let interrupts = Interrupts::catch()?;
     let mut progress = Progress::begin();
     let done = step::batches(steps).try_for_each(|batch| {
         let mut left = Vec::from_iter(batch);
-        while let Some(obstacle) = write(&left, outcome, settings)? {
+        while let Some(obstacle) = write(&left, outcome, &interrupts, settings)? {
             progress.clear();
             keep_possible(&mut left, &obstacle, outcome, settings)?;
         }
@@ -131,9 +135,14 @@ pub(crate) fn in_batches(
 fn write<'a>(
     steps: &[&'a Step],
     outcome: &mut Outcome,
+    interrupts: &Interrupts,
     settings: &Settings,
 ) -> Result<Option<Obstacle<'a>>, Failure> {
     let Some(&first) = steps.first() else { return Ok(None) };
+    if let Some(signal) = interrupts.received() {
+        let error = ClerkError::NotDone { endpoints: Vec::new() };
+        return Err(Failure::Interrupted { signal, error, finish: None });
+    }
     let leases = NewLeases::grant(steps, settings)?;
     let mut transaction = TxnBuilder::default();
     for step in steps {
@@ -147,7 +156,9 @@ fn write<'a>(
         let write = first.write(leases.of(first));
         Op::Key { key: &first.key, only_if: Some(first.condition()), write }.into()
     };
-    let written = match ask(op.into(), settings) {
+    let answer =
+        client::run_with_grace(&mut *clerk(settings)?, op.into(), interrupts, GRACE, settings);
+    let written: Written = match answer {
         Ok(written) => written,
         // If the transaction may have run, its keys need their leases.
         Err(failure) if may_have_run(&failure) => return Err(failure),
@@ -166,8 +177,7 @@ fn write<'a>(
         }
         _ => {
             outcome.written += steps.len();
-            outcome.first.get_or_insert(written.position);
-            outcome.last = Some(written.position);
+            outcome.writes.add(written.position);
             return Ok(None);
         }
     };

@@ -11,6 +11,7 @@ use super::archive::ArchiveArgs;
 use crate::command_line::settings::Settings;
 use crate::commands::history::diff::{Difference, Differences, Sides};
 use crate::commands::history::reads::{Records, ask};
+use crate::commands::history::undo::Gap;
 use crate::failure::Failure;
 use crate::output;
 
@@ -21,15 +22,17 @@ pub(super) struct Undo {
     /// The end of the span.
     pub(super) end: Index,
     pub(super) differences: Vec<Difference>,
-    /// The keys that the span has changed, but that were written since.
-    pub(super) left_alone: Vec<Vec<u8>>,
+    /// The keys that the span has changed, but that others have written, each with the reason.
+    pub(super) left_alone: Vec<(Vec<u8>, &'static str)>,
 }
 
 impl Undo {
-    /// Compares the present `keys` with what happened to them between the two points `at`.
+    /// Compares the present `keys` with what happened to them between the two points `at`. It
+    /// leaves alone those that were written in a gap of `except`.
     pub(super) fn find(
         keys: &RangeRead,
         at: &Sides<At>,
+        except: &[Gap],
         archive: &ArchiveArgs,
         settings: &Settings,
     ) -> Result<Undo, Failure> {
@@ -39,9 +42,14 @@ impl Undo {
             Some(span) => span,
             None => from_history(keys, at, settings)?,
         };
+        let mut excepted = BTreeSet::new();
+        for gap in except {
+            let since = gap.first.prev().max(Index(span.start));
+            excepted.extend(written_after(since, Some(gap.last), keys, settings)?);
+        }
         let mut present = Records::open(keys.clone(), settings)?;
         let written = match !ends_now && span.keys.iter().any(|key| key.end_version.is_none()) {
-            true => written_after(Index(span.followed_until), keys, settings)?,
+            true => written_after(Index(span.followed_until), None, keys, settings)?,
             false => BTreeSet::new(),
         };
         let mut undo = Undo {
@@ -52,6 +60,7 @@ impl Undo {
         };
         for mut changed in span.keys {
             let is_recreated = changed.is_recreated || written.contains(&changed.key);
+            let is_excepted = excepted.contains(&changed.key);
             changed.key.drain(..settings.namespace.prefix().len());
             let now = find(&mut present, &changed.key)?;
             let is_written =
@@ -60,8 +69,9 @@ impl Undo {
             let earlier = changed.into_earlier();
             let difference = Difference { before: now, after: earlier };
             let values = difference.values();
-            if is_written && !ends_now {
-                undo.left_alone.extend((values.before != values.after).then_some(key));
+            if is_excepted || is_written && !ends_now {
+                let why = if is_excepted { "of --except" } else { "it was written since" };
+                undo.left_alone.extend((values.before != values.after).then_some((key, why)));
             } else if !have_same_content(difference.before.as_ref(), difference.after.as_ref()) {
                 undo.differences.push(difference);
             }
@@ -115,10 +125,11 @@ fn find(records: &mut Records<'_>, key: &[u8]) -> Result<Option<KeyRecord>, Fail
     Ok(None)
 }
 
-/// Returns the `keys`, with their namespace, that the history shows to have changed after `since`.
-/// Warns if it does not reach back that far.
+/// Returns the `keys`, with their namespace, that the history shows to have changed after `since`,
+/// and up to `until` or the present. Without `until`, it only warns if the history is too short.
 fn written_after(
     since: Index,
+    until: Option<Index>,
     keys: &RangeRead,
     settings: &Settings,
 ) -> Result<BTreeSet<Vec<u8>>, Failure> {
@@ -130,7 +141,7 @@ fn written_after(
     loop {
         let page = match ask(requests::events(read.clone()), settings) {
             Err(Failure::Clerk { error: ClerkError::PositionGone { oldest }, .. })
-                if read.since < Some(oldest) =>
+                if until.is_none() && read.since < Some(oldest) =>
             {
                 let warning = format!(
                     "the archive lacks changes after position {}, and the history begins at {}: a \
@@ -145,9 +156,11 @@ fn written_after(
             }
             page => page?,
         };
-        written.extend(page.events.iter().map(|event| event.key().to_vec()));
+        let last = until.unwrap_or(Index(u64::MAX));
+        let events = page.events.iter().take_while(|event| event.position <= last);
+        written.extend(events.map(|event| event.key().to_vec()));
         // Constant writes would keep this going. The steps' conditions notice the later ones.
-        if *end.get_or_insert(page.revision) <= page.position {
+        if *end.get_or_insert(page.revision.min(last)) <= page.position {
             return Ok(written);
         }
         read = read.later_page(&page);
