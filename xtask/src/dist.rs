@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::architecture::{Architecture, NATIVE, RELEASED};
 use crate::install::{PROGRAMS, copy_programs};
-use crate::{cargo, read, root, shell, target_dir};
+use crate::{cargo, python, read, root, shell, target_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The permissions of packed files, in the notation of `chmod`. They must not depend on the umask
@@ -33,6 +33,8 @@ pub(crate) fn run(
         std::fs::remove_dir_all(&files)
             .with_context(|| format!("cannot remove {}", files.display()))?;
     }
+    // Tests bring their programs, and must not use the network.
+    let may_download = programs.is_none();
     let programs = programs.map_or_else(|| build(architecture), Ok)?;
     collect(architecture, &programs, &files.join("usr"))?;
     if quick {
@@ -45,6 +47,7 @@ pub(crate) fn run(
         collect_public_cas(&files.join("usr/share/kvraft/ca-certificates.crt"))?;
         pack_tarball(architecture, &files, &to)?;
         pack_deb(architecture, &files, &to, "-Zxz")?;
+        python::pack_wheel(&to, may_download)?;
         write_checksums(&to)?;
     }
     std::fs::remove_dir_all(&files)?;
@@ -180,7 +183,7 @@ fn pack_deb(architecture: Architecture, files: &Path, to: &Path, compression: &s
 /// Writes `SHA256SUMS` for the files of this version in `dir`. It includes those that an earlier
 /// run has made for another architecture, because a release has only one such list.
 fn write_checksums(dir: &Path) -> Result<()> {
-    let mut names = BTreeSet::new();
+    let mut names = BTreeSet::from([python::wheel_name()]);
     for architecture in RELEASED.into_iter().chain([NATIVE]) {
         names.insert(tarball_name(architecture));
         names.extend(architecture.debian_name().as_deref().map(deb_name));
@@ -311,7 +314,8 @@ END
         sh(make_programs).unwrap();
         let quick = false;
         run(NATIVE, Some(dir.path().into()), quick, Some(dir.path().into())).unwrap();
-        let check = "sha256sum *.tar.gz *.deb | cmp - SHA256SUMS; tar xf *.tar.gz; dpkg -x *.deb .
+        let check = "LC_ALL=C; sha256sum kvraft[-_]* | cmp - SHA256SUMS; tar xf *.tar.gz
+            dpkg -x *.deb .
             for prefix in usr kvraft-*-linux; do
                 $prefix/bin/kvnode
                 if grep debug_info $prefix/bin/*; then exit 1; fi
@@ -319,13 +323,16 @@ END
                 test -f $prefix/share/doc/kvraft/stories/index.html
             done";
         sh(check).unwrap();
+        let has_python = host::unmet_need("python").is_none();
+        assert_eq!(dir.path().join(python::wheel_name()).exists(), has_python);
     }
 
     #[test]
-    fn the_checksums_cover_both_architectures_but_no_other_version() {
+    fn the_checksums_cover_both_architectures_and_the_wheel_but_no_other_version() {
         let dir = tempfile::tempdir().unwrap();
         let released = [
             format!("kvraft-{VERSION}-aarch64-linux.tar.gz"),
+            format!("kvraft-{VERSION}-py3-none-any.whl"),
             format!("kvraft-{VERSION}-x86_64-linux.tar.gz"),
             format!("kvraft_{VERSION}_arm64.deb"),
         ];

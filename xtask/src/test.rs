@@ -23,6 +23,7 @@ pub(crate) fn run(
         shell::install(host::missing_packages())?;
         crate::containers::install_compose()?;
         crate::containers::install_rclone()?;
+        crate::python::install_environment()?;
     }
     let name = format!("kvraft-run-{}", std::process::id());
     let temp = workspace::temp_dir(&name)?;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
-pub use facilities::{missing_packages, unmet_need};
+pub use facilities::{missing_packages, python, python_environment, unmet_need};
 
 /// The environment variable that names the file from which `cargo xtask test` makes its summary.
 pub const NOTES: &str = "KVRAFT_NOTES";

@@ -8,7 +8,7 @@ use anyhow::Result;
 use test_support::host;
 
 use crate::architecture::{ARM64, NATIVE};
-use crate::{containers, release, root, shell, target_dir};
+use crate::{containers, python, release, root, shell, target_dir};
 
 /// The wrapper script under which a command and its children can run arm64 programs, through QEMU.
 pub(super) const WITH_ARM64: &str = "tests/soak/with-arm64.sh";
@@ -28,6 +28,8 @@ pub(super) enum Need {
     LastRelease,
     /// A program in the `PATH`.
     Program(&'static str),
+    /// The environment in which the Python package is tested.
+    Python,
     /// A server for S3.
     S3,
     Schemathesis,
@@ -40,6 +42,7 @@ impl Need {
         match self {
             Self::Arm64 => ARM64.install_tools(),
             Self::Containers(part) => containers::install(part),
+            Self::Python => python::install_environment(),
             Self::S3 => containers::install_rclone(),
             Self::Schemathesis => {
                 shell::install(["python3-venv"])?;
@@ -65,6 +68,7 @@ impl Need {
             Self::Facility(name) => host::unmet_need(name).map(|need| format!("needs {need}")),
             Self::LastRelease => release::obstacle(&root()),
             Self::Program(name) => shell::missing_program(name),
+            Self::Python => Self::Facility("python").obstacle(),
             Self::S3 => Self::Facility("s3").obstacle(),
             Self::Schemathesis => (!schemathesis().exists())
                 .then(|| "needs Schemathesis, which --install gets".to_owned()),

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use test_support::effort;
 
 use super::needs::Need::{
-    Ansible, Arm64, Containers, Facility, LastRelease, Program, S3, Schemathesis, X86,
+    Ansible, Arm64, Containers, Facility, LastRelease, Program, Python, S3, Schemathesis, X86,
 };
 use super::needs::{Need, WITH_ARM64, schemathesis};
 use crate::architecture::{ARM64, NATIVE};
@@ -25,7 +25,7 @@ pub(super) static PARTS: &[Part] = &[
     part("bursts", "17,000 connections at once", rounds(4), &[], on_nodes),
     part("kills", "SIGKILL during snapshots", rounds(100), &[], on_nodes),
     part("archive", "kvarchive under faults", seconds(1800), &[S3], archive),
-    part("http", "kills behind an HTTP proxy", rounds(100), &[Facility("nginx")], on_nodes),
+    part("http", "kills behind an HTTP proxy", rounds(100), &[Facility("nginx"), Python], on_nodes),
     part("floods", "handshakes that never end", rounds(5), &[], on_nodes),
     part("one-node", "much data on one node", gib(8), &[], on_nodes),
     part("three-nodes", "much data on three nodes", gib(2), &[], on_nodes),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 use super::succeeds;
@@ -48,7 +49,22 @@ pub fn missing_packages() -> BTreeSet<&'static str> {
         .into_iter()
         .filter(|(program, _)| !succeeds(&format!("command -v {program}")))
         .map(|(_, package)| package);
-    programs.chain((!succeeds(REQUESTS)).then_some("python3-requests")).collect()
+    let modules = [(REQUESTS, "python3-requests"), (VENV, "python3-venv")]
+        .into_iter()
+        .filter(|(probe, _)| !succeeds(probe))
+        .map(|(_, package)| package);
+    programs.chain(modules).collect()
+}
+
+/// Returns the virtual environment in which the Python package is built and tested: `KVRAFT_VENV`,
+/// or else one that all checkouts share, including the copies for mutants.
+pub fn python_environment() -> PathBuf {
+    std::env::var_os("KVRAFT_VENV").unwrap_or_else(|| "/usr/local/lib/kvraft-venv".into()).into()
+}
+
+/// Returns the interpreter of [`python_environment`].
+pub fn python() -> PathBuf {
+    python_environment().join("bin/python3")
 }
 
 /// Returns a description of what `facility` needs, or `None` if it works on this machine. Each
@@ -99,7 +115,7 @@ fn probe(facility: &str) -> Option<&'static str> {
         "netns" => {
             ("root, iproute2 and network namespaces", succeeds("unshare --net ip link set lo up"))
         }
-        "nginx" => ("nginx and python3", succeeds("nginx -v; /usr/bin/python3 -V")),
+        "nginx" => ("nginx", succeeds("nginx -v")),
         "prometheus" => ("prometheus and curl", succeeds("prometheus --version; curl --version")),
         "openssl" => ("openssl", succeeds("openssl version")),
         "proxies" => (
@@ -108,7 +124,10 @@ fn probe(facility: &str) -> Option<&'static str> {
         ),
         "promtool" => ("promtool", succeeds("promtool --version")),
         "ptrace" => ("strace and the permission to attach it", succeeds(PTRACE)),
-        "python" => ("python3", succeeds("/usr/bin/python3 -V")),
+        "python" => (
+            "a Python environment with urllib3 and flit_core, from `--install` or in KVRAFT_VENV",
+            succeeds(&format!("'{}' -B -c 'import flit_core, urllib3'", python().display())),
+        ),
         "redis" => ("Redis and python3", succeeds("redis-server -v; redis-cli -v; python3 -V")),
         "s3" => ("rclone 1.65 or newer, which `--install` gets with micromamba", succeeds(S3)),
         "setuid" => ("root and util-linux", succeeds("setpriv --reuid=65534 --clear-groups true")),
@@ -154,6 +173,9 @@ const SSH: &str = "command -v ssh; test -x /usr/sbin/sshd; command -v sudo
 const S3: &str = "rclone serve s3 --help | grep -q -e --auth-key";
 
 const REQUESTS: &str = "/usr/bin/python3 -c 'import requests'";
+
+/// A script that probes for the part of `venv` that Debian packs separately.
+const VENV: &str = "/usr/bin/python3 -c 'import ensurepip'";
 
 /// A script that probes for the tools and namespaces with which tests imitate a container engine.
 const CONTAINERS: &str = "curl --version; openssl version; echo 'a: 1' | yq --arg b c .a
