@@ -44,11 +44,7 @@ impl Cluster {
         let mut cluster = Cluster::prepare(size);
         cluster.start_all();
         cluster.wait_healthy();
-        wait_until("the cluster has the level of this version", WAIT_MAX, || {
-            let ran = cluster.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
-            let levels: serde_json::Value = serde_json::from_slice(&ran.stdout).expect("JSON");
-            levels["level"] == wire::LEVEL_MAX
-        });
+        cluster.wait_level();
         cluster
     }
 
@@ -418,6 +414,19 @@ impl Cluster {
             let status = self.try_status()?;
             if status.verdict() == "healthy" { Ok(status) } else { Err(format!("{:#}", status.0)) }
         })
+    }
+
+    /// Waits until the cluster has the level of this version.
+    ///
+    /// # Panics
+    ///
+    /// Panics after [`WAIT_MAX`].
+    pub fn wait_level(&self) {
+        wait_until("the cluster has the level of this version", WAIT_MAX, || {
+            let ran = self.kvcli(["-o", "json", "cluster", "level"]).expect_code(0);
+            let levels: serde_json::Value = serde_json::from_slice(&ran.stdout).expect("JSON");
+            levels["level"] == wire::LEVEL_MAX
+        });
     }
 
     /// Waits for a leader that a majority follows; returns its number.

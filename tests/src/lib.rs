@@ -27,6 +27,7 @@ pub mod machine; // a machine with its own systemd
 pub mod process; // child processes that end with the test
 pub mod programs; // the binaries under test
 pub mod proxied; // Python clients behind nginx, under faults
+pub mod python; // Python with our package
 pub mod raw; // a bare connection
 pub mod site; // machines that are managed over SSH
 pub mod status; // `kvcli status -o json`, read

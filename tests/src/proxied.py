@@ -23,14 +23,16 @@ from counter import next_number
 from transfer import transfer
 
 IP, KVCLI, *NODES = sys.argv[1:]
-PROXY = f"http://{IP}:8080"
+PROXY = os.environ["KVRAFT_URLS"]
 ACCOUNTS = ["bank/a", "bank/b", "bank/c"]
-kv = kvraft.Client([PROXY], timeout=120)
+kv = kvraft.Client(timeout=120)
 stop = threading.Event()
 progress = collections.Counter()
 dropped = []
 numbers = []
 transfers = []
+fenced_tokens = []
+watched = []
 
 
 def start(function, *args):
@@ -88,7 +90,8 @@ def create_without_idempotency_key():
 def lock_over_http():
     with kv.lock("job", ttl=600) as fence:
         os.mkdir("held")  # This fails if another client holds the lock.
-        assert kv.txn([fence], [])
+        assert kv.txn([fence], [{"op": "incr", "key": "fenced"}])
+        fenced_tokens.append(fence.token)
         os.rmdir("held")
 
 
@@ -96,6 +99,11 @@ def lock_with_kvcli():
     script = "mkdir held && sleep 0.02 && rmdir held"
     command = [KVCLI, "lock", "job", "--ttl=10m", "--", "sh", "-c", script]
     subprocess.run(command, stdin=subprocess.DEVNULL, check=True)
+
+
+def follow(changes):
+    for change in changes:
+        watched.append(int(change.text))
 
 
 def repeat(client):
@@ -108,6 +116,7 @@ threading.excepthook = fail
 for port, node in enumerate(NODES, 8081):
     start(relay, socket.create_server((IP, port)), node)
 kv.txn([], [{"op": "put", "key": key, "value": "100"} for key in ACCOUNTS])
+start(follow, kv.watch(key="counter"))
 clients = [count, move_money, create_without_idempotency_key, lock_over_http, lock_with_kvcli]
 threads = [start(repeat, client) for client in 2 * clients]
 for _ in sys.stdin:
@@ -121,7 +130,13 @@ stop.set()
 for thread in threads:
     thread.join()
 
-assert sorted(numbers) == list(range(1, int(kv.read("/kv/counter")) + 1)), numbers
+assert sorted(numbers) == list(range(1, int(kv.get("counter").text) + 1)), numbers
+end = time.monotonic() + 150
+while len(watched) < len(numbers) and time.monotonic() < end:
+    time.sleep(0.01)
+assert watched == sorted(numbers), watched
+assert fenced_tokens == sorted(set(fenced_tokens)), fenced_tokens
+assert int(kv.get("fenced").text) == len(fenced_tokens)
 expected = dict.fromkeys(ACCOUNTS, 100)
 for source, target, amount in transfers:
     expected[source] -= amount

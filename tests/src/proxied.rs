@@ -1,14 +1,12 @@
-//! Tests the Python recipes through nginx, configured as in docs/guide/http.md, while replies are
-//! dropped and nodes are killed. `proxied.py` runs the clients, and checks their results.
+//! Tests the installed Python package and its recipes through nginx, configured as in
+//! docs/guide/http.md, while replies are dropped and nodes are killed. `proxied.py` runs the
+//! clients, and checks their results.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Stdio};
 
 use crate::cli::LONG_TIMEOUT;
-use crate::{Cluster, host, process, programs, unique};
-
-/// The directory with the recipes in Python.
-pub const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/python");
+use crate::{Cluster, host, process, programs, python, unique};
 
 /// Starts the prepared three-node `cluster` behind nginx, and runs the Python clients against it.
 /// Meanwhile kills and restarts a node `kill_count` times, alternately the leader and a random
@@ -26,10 +24,12 @@ pub fn check(mut cluster: Cluster, kill_count: u64) {
     let ip = unique::loopback().to_string();
     let mut nginx = start_nginx(&cluster, &ip);
 
-    let mut python = programs::command("/usr/bin/python3");
-    python.args(["-B", "-c", include_str!("proxied.py"), &ip]).arg(programs::kvcli());
+    let installed = cluster.path().join("installed");
+    python::install(&installed);
+    let mut python = python::command(&format!("http://{ip}:8080"));
+    python.args(["-c", include_str!("proxied.py"), &ip]).arg(programs::kvcli());
     python.args((0..3).map(|number| cluster.http_addr(number))).current_dir(cluster.path());
-    python.env("PYTHONPATH", RECIPES).env("no_proxy", "*");
+    python.env("PYTHONPATH", format!("{}:{}", installed.display(), python::RECIPES));
     python.env("KVCLI_ENDPOINTS", cluster.endpoints()).env("KVCLI_TIMEOUT", LONG_TIMEOUT);
     python.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut clients = process::spawn(python).expect("it starts");

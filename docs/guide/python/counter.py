@@ -5,7 +5,7 @@ import kvraft
 
 
 def next_number(kv, key):
-    return int(kv.write("POST", f"/kv/{key}", incr=1))
+    return kv.incr(key)
 
 
 if __name__ == "__main__":

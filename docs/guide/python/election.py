@@ -11,9 +11,11 @@ while True:
         with kv.lock("leader") as still_leader:
             print(name, "leads", flush=True)
             # Your work goes here. With this check, a deposed leader can write nothing.
-            while kv.txn([still_leader], [{"op": "put", "key": "scheduler", "value": name}]):
-                time.sleep(1)
-            print(name, "was deposed", flush=True)
+            while True:
+                kv.txn([still_leader], [{"op": "put", "key": "scheduler", "value": name}])
+                still_leader.sleep(1)
+    except kvraft.LockLost:
+        print(name, "was deposed", flush=True)
     except kvraft.Error as error:
         print(error, file=sys.stderr)
         time.sleep(1)

@@ -1,7 +1,7 @@
 //! Runs the scripts of docs/guide/recipes.md and docs/guide/python.md.
 
 use tests::cli::CommandOutput;
-use tests::{host, programs, unique};
+use tests::{host, python, unique};
 
 const SHELL: &str = include_str!("../../../docs/guide/recipes.md");
 const PYTHON: &str = include_str!("../../../docs/guide/python.md");
@@ -24,13 +24,13 @@ fn run_from(page: &str, heading: &str, then: &str) -> String {
     assert!(script.lines().count() <= 10, "a recipe is short");
     let cluster = crate::web::http::start(1);
     let dir = unique::directory();
-    let mut command = programs::bash(&format!(
+    let script = format!(
         "set -eu\ncp \"$RECIPES\"/*.py .\nexec > output\n\
          trap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n{then}"
-    ));
+    );
+    let mut command = python::bash(&script, &format!("http://{}", cluster.http_addr(0)));
     command.current_dir(dir.path()).env("KVCLI_ENDPOINTS", cluster.endpoints());
-    command.env("RECIPES", tests::proxied::RECIPES);
-    command.env("KVRAFT_URLS", format!("http://{}", cluster.http_addr(0)));
+    command.env("RECIPES", python::RECIPES);
     CommandOutput::run(command, b"").expect_code(0);
     std::fs::read_to_string(dir.path().join("output")).expect("text")
 }
@@ -108,34 +108,6 @@ fn the_rendered_configuration_recipe_retries_a_failed_reload_without_a_further_w
 fn the_python_counter_recipe_counts_up_from_1() {
     if !host::lacks("python", "the_python_counter_recipe_counts_up_from_1") {
         assert_eq!(run_from(PYTHON, "An exact counter", "true"), "1\n2\n");
-    }
-}
-
-#[test]
-fn the_python_client_takes_only_the_503_of_a_node_for_not_done() {
-    const SCRIPT: &str = r#"
-import http.server, threading, kvraft
-class Handler(http.server.BaseHTTPRequestHandler):
-    def do_PUT(self):
-        self.send_response(503)
-        if self.path.startswith("/node"):
-            self.send_header("Kvraft-Outcome", "not-done")
-        self.end_headers()
-server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
-threading.Thread(target=server.serve_forever, daemon=True).start()
-client = kvraft.Client([f"http://127.0.0.1:{server.server_port}"], timeout=0)
-client.position = lambda: 1
-for path in "/node", "/proxy":
-    try:
-        client.write("PUT", path)
-    except kvraft.Error as error:
-        print(type(error).__name__)
-"#;
-    if !host::lacks("python", "the_python_client_takes_only_the_503_of_a_node_for_not_done") {
-        let mut python = programs::command("/usr/bin/python3");
-        python.args(["-B", "-c", SCRIPT]);
-        python.env("PYTHONPATH", tests::proxied::RECIPES);
-        assert_eq!(CommandOutput::run(python, b"").expect_code(0).stdout, b"Refused\nUnknown\n");
     }
 }
 

@@ -119,7 +119,8 @@ fn python_and_javascript_clients_write_list_and_watch_through_nginx_and_haproxy(
 
 #[test]
 fn counters_transfers_and_locks_stay_exact_through_nginx_with_lost_replies_and_kills() {
-    if !host::lacks("nginx", "counters_transfers_and_locks_stay_exact_through_nginx") {
+    let name = "counters_transfers_and_locks_stay_exact_through_nginx";
+    if !host::lacks("nginx", name) && !host::lacks("python", name) {
         tests::proxied::check(tests::Cluster::prepare(3), 2);
     }
 }
