@@ -72,7 +72,7 @@ pub(crate) fn is_result_of(request: &Request, reply: &Reply) -> bool {
         Request::Read(query) | Request::Next(Cursor { query, .. }) => match query {
             Query::Get { .. } => matches!(reply, Reply::Records { .. }),
             Query::Range { .. } | Query::ScanNext { .. } => matches!(reply, Reply::Range(_)),
-            Query::Events(_) => matches!(reply, Reply::Events(_)),
+            Query::Events(_) | Query::EventsBy { .. } => matches!(reply, Reply::Events(_)),
             Query::Leases { .. } => matches!(reply, Reply::Leases { .. }),
             Query::LeaseKeys { .. } => matches!(reply, Reply::LeaseKeys(_)),
             Query::WaitLock { .. } => matches!(reply, Reply::Claim { .. }),

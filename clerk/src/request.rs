@@ -83,7 +83,7 @@ impl Request {
     /// Returns whether the request should go to the leader. Any node can answer a stale read or a
     /// watch.
     pub(crate) fn prefers_leader(&self) -> bool {
-        !self.query().is_some_and(|query| query.is_stale() || matches!(query, Query::Events(_)))
+        !self.query().is_some_and(|query| query.is_stale() || query.as_events().is_some())
     }
 
     /// Returns whether the request is a stale range read at a fixed position, which is how

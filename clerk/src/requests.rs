@@ -48,7 +48,12 @@ pub fn scan(read: RangeRead, stale: bool) -> TypedRequest<Page> {
 
 /// Builds a request for a page of changes of keys.
 pub fn events(read: EventsRead) -> TypedRequest<EventsPage> {
-    TypedRequest::new(Request::Read(Query::Events(read)))
+    events_by(read, None)
+}
+
+/// Builds a request for a page of the changes that `user` has made, or of all without one.
+pub fn events_by(read: EventsRead, user: Option<String>) -> TypedRequest<EventsPage> {
+    TypedRequest::new(Request::Read(Query::events(read, user)))
 }
 
 /// Builds a request for a page of the leases whose ids are above `after`.

@@ -401,7 +401,9 @@ paths:
           schema: {$ref: "#/components/schemas/Position"}
       responses:
         "200":
-          description: Endless events, whose data has event, key, value, version and position.
+          description: >-
+            Endless events, whose data has event, key, value, version, position, and user if the
+            change has one.
           headers:
             Kvraft-Position: {$ref: "#/components/headers/Kvraft-Position"}
           content: {text/event-stream: {}}
@@ -412,19 +414,27 @@ paths:
   /history:
     get:
       operationId: history
-      summary: List the changes of a key
+      summary: List the changes of a key or a prefix
+      description: Give either key or prefix. An empty prefix stands for all keys.
       parameters:
         - name: key
           in: query
-          required: true
-          description: The key.
+          description: The one key, instead of a prefix.
           schema: {type: string, minLength: 1}
+        - $ref: "#/components/parameters/Prefix"
+        - name: user
+          in: query
+          description: Lists only the changes of this user, who need not exist any more.
+          schema: {type: string, minLength: 1, maxLength: 64}
         - $ref: "#/components/parameters/Cut"
       responses:
         "200":
-          description: Lines with event, key, value, version, position, age_ms and time_ms.
+          description: >-
+            Lines with event, key, value, version, position, age_ms, time_ms, and user if the change
+            has one. They are complete after the position in Kvraft-Oldest.
           headers:
             Kvraft-Position: {$ref: "#/components/headers/Kvraft-Position"}
+            Kvraft-Oldest: {$ref: "#/components/headers/Kvraft-Oldest"}
           content: {application/x-ndjson: {}}
         "4XX": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/NotDone"}

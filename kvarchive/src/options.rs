@@ -178,6 +178,9 @@ pub(crate) struct ChangesArgs {
     /// List only the keys that begin with this [default: all]
     #[arg(long, allow_hyphen_values = true)]
     pub(crate) prefix: Option<OsString>,
+    /// List only the changes that this user has made
+    #[arg(long, value_name = "NAME", value_parser = wire::parse_user_name)]
+    pub(crate) user: Option<String>,
     /// Begin after this position, age or time [default: the beginning of the archive]
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     pub(crate) since: Option<Moment>,

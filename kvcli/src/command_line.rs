@@ -382,7 +382,7 @@ pub(crate) enum Command {
     /// that time.
     ///
     /// A line has the position, the time, the event, the version, and the new value or what was
-    /// appended. `exists` is the key at the beginning of the history.
+    /// appended, and the user if there is one. `exists` is the key at the beginning of the history.
     #[command(after_help = "Examples:\n  kvcli history app/port\n  kvcli history --prefix app/")]
     History(HistoryArgs),
     /// Print the keys whose value or lease differs from an earlier state. Exits 7 if that is no

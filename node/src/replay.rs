@@ -12,7 +12,7 @@ use std::io::{self, Read, Write};
 use data::SnapshotMeta;
 use raft::{ClusterId, EntryId, Index};
 use wire::snapshot::Dated;
-use wire::{Command, EventsRead, KeyEvent, KeyRecord, LEVEL_MAX, RangeRead, User};
+use wire::{ChangeKind, Command, EventsRead, KeyEvent, KeyRecord, LEVEL_MAX, RangeRead, User};
 
 use crate::error::{NodeError, TooOld};
 use crate::limits::{Bounds, PAGE_BYTES_MAX, PAGE_STEPS_MAX};
@@ -107,13 +107,21 @@ impl Replay {
         read.cursor = None;
         loop {
             let allowance = &mut Allowance { steps: PAGE_STEPS_MAX, bytes: PAGE_BYTES_MAX };
-            let page = self.state.keyspace.events(&read, now, allowance).ok()?;
+            let page = self.state.keyspace.events(&read, None, now, allowance).ok()?;
             read = read.after(&page);
             events.extend(page.events);
             if page.position == now.position {
                 return Some(events);
             }
         }
+    }
+
+    /// Returns the kind and the user of the last change that the last applied entry made, even if
+    /// the key history cannot hold all its changes.
+    pub fn last_change(&self) -> Option<(ChangeKind, Option<&str>)> {
+        let history = &self.state.keyspace.history;
+        let change = history.last_change().filter(|_| self.has_changed_keys)?;
+        Some((change.kind, history.user_of(change)))
     }
 
     /// Returns the command of the last applied entry and the users before it, if it has changed any

@@ -307,7 +307,7 @@ fn not_leader(raft: &Raft, members: &Members) -> Reply {
 fn memory_of(request: &Request<'_>) -> (Resource, usize) {
     match request {
         // The keys of a watch are stored twice: in the request, and in a search tree.
-        Request::Read(Query::Events(_) | Query::WaitLock { .. }) => {
+        Request::Read(Query::Events(_) | Query::EventsBy { .. } | Query::WaitLock { .. }) => {
             (Resource::Watches, 2 * request.content_len())
         }
         Request::Read(query) if query.is_stale() => (Resource::LocalReads, query.content_len()),

@@ -264,7 +264,11 @@ impl State {
                 }
                 command @ (Command::Write { .. }
                 | Command::WriteBy { .. }
+                | Command::OpenWrite { .. }
                 | Command::KeyedWrite { .. }) => {
+                    if wire::LEVEL_0_5 <= self.level.level {
+                        self.keyspace.writer.begin(command.user());
+                    }
                     let key = command.idempotency_key();
                     let (author, write_id, op) = command.into_write().expect("it is a write");
                     let time_ms = header.time_ms;
@@ -282,6 +286,7 @@ impl State {
             },
         };
         self.keyspace.partial = None;
+        self.keyspace.writer.end();
         let entry = EntryId { index, term: header.term };
         self.position = SnapshotMeta { last: entry, time_ms: header.time_ms };
         Ok(Some(Applied { entry, change }))

@@ -1,5 +1,6 @@
 //! Tests of keys, and the features that build on them.
 
+mod authors; // who has changed a key
 pub(crate) mod history; // reads of the past, and `kvcli revert`
 mod leases;
 mod locks;

@@ -591,6 +591,26 @@ mod tests {
     }
 
     #[test]
+    fn the_users_of_events_follow_all_that_version_0_4_reads_and_writes() {
+        let reply = |users: [Option<&str>; 3]| {
+            let event = |user: Option<&str>| KeyEvent {
+                user: user.map(str::to_owned),
+                ..KeyEvent::default()
+            };
+            Reply::Events(EventsPage { events: users.map(event).into(), ..EventsPage::default() })
+        };
+        let [nameless, named] = [[None; 3], [None, Some("u"), None]].map(|users| {
+            let mut out = Vec::new();
+            encode_reply(ID, &reply(users), &mut out);
+            body(&out).to_vec()
+        });
+        let of_0_4 = nameless.strip_suffix(&[0; 4]).unwrap();
+        assert_eq!(named, [of_0_4, &hex("02000000 0000 0100 75")].concat());
+        let decoded = decode_reply(Frame { kind: Kind::Reply, body: of_0_4 });
+        assert_eq!(decoded, Ok((ID, reply([None; 3]))));
+    }
+
+    #[test]
     fn the_encoding_of_requests_never_changes() {
         let keys = RangeRead { limit: Some(9), keys_only: true, ..RangeRead::prefix("a") };
         let reads = [
@@ -819,6 +839,7 @@ mod tests {
                 kept_len: 2,
                 previous: None,
                 record: None,
+                user: None,
             };
             EventsPage {
                 position: Index(5),
@@ -838,7 +859,8 @@ mod tests {
                 Reply::Events(page(kind)),
                 &format!(
                     "1e 0500000000000000 00 0600000000000000 0300000000000000 01000000 \
-                     0400000000000000 0900000000000000 0100000000000000 {code} 02000000 00 00"
+                     0400000000000000 0900000000000000 0100000000000000 {code} 02000000 00 00 \
+                     00000000"
                 ),
             );
         }

@@ -561,6 +561,21 @@ impl<'a, T: Default + PartialEq, F: Field<'a, T>> Field<'a, T> for Trailing<F> {
     }
 }
 
+/// The encoding of a field that takes no bytes in its place, because the enclosing message or the
+/// type of its record tells it. It is read as its default.
+pub(crate) struct Elsewhere;
+
+impl<T: Default> Field<'_, T> for Elsewhere {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str = "nothing";
+
+    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<T, DecodeError> {
+        Ok(T::default())
+    }
+
+    fn write(_: &T, _: &mut Vec<u8>) {}
+}
+
 /// The encoding of a list that may have more than `MEMBERS_MAX` items, such as a page.
 pub(crate) struct Many;
 

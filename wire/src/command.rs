@@ -30,7 +30,7 @@ use write::{Condition, Write, validate_values};
 
 use crate::Txn;
 use crate::client::reasons::RejectedReason;
-use crate::codec::{DecodeError, Field, Many, Reader, newtypes, read_list, write_list};
+use crate::codec::{DecodeError, Field, Many, Name, Reader, newtypes, read_list, write_list};
 
 /// Version of the encoding of commands and memberships: the first byte of each.
 pub const COMMAND_VERSION: u8 = 1;
@@ -126,6 +126,18 @@ encoded! {
         /// Records a jump of the wall clock, or the beginning or end of a dispute about it. Level
         /// 7.
         Clock(clock::ClockNote) = 12,
+        /// The write of a client that has a name, but needs no roles. The name goes into the key
+        /// history, and owns nothing. The leader makes it from a `Write`. Level 7.
+        OpenWrite {
+            /// The name in the client's certificate, or that of the user with its token.
+            user: &'a str as Name,
+            /// The client's IP address, as in an `Author`.
+            host: &'a str as Name,
+            /// Identifies the write, so that a retry is not executed again.
+            write_id: WriteId,
+            /// The operation to execute.
+            op: Op<'a>,
+        } = 13,
     }
 
     /// Identifies a write, which takes effect once, however often it is sent.
@@ -247,7 +259,22 @@ impl<'a> Command<'a> {
             Command::Write { write_id, op } => Some((Author::default(), write_id, op)),
             Command::WriteBy { author, write_id, op }
             | Command::KeyedWrite { author, write_id, op, .. } => Some((author, write_id, op)),
+            Command::OpenWrite { host, write_id, op, .. } => {
+                Some((Author { user: "", host }, write_id, op))
+            }
             _ => None,
+        }
+    }
+
+    /// Returns the name of the client that has sent a write, whether or not it needs roles. It is
+    /// empty for an anonymous client, and for other commands.
+    #[inline(always)]
+    pub fn user(&self) -> &'a str {
+        match *self {
+            Command::KeyedWrite { key, author: Author { user: "", .. }, .. } => key.user,
+            Command::WriteBy { author, .. } | Command::KeyedWrite { author, .. } => author.user,
+            Command::OpenWrite { user, .. } => user,
+            _ => "",
         }
     }
 

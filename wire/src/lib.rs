@@ -75,7 +75,7 @@ pub use command::txn::{Compare, Operand, Relation, Step, Txn};
 pub use command::txn_builder::TxnBuilder;
 pub use command::user::{
     AccessToken, Author, CertifiedName, Credentials, Grant, Holder, Role, TokenHash, User,
-    UserError, UserOp,
+    UserError, UserOp, parse_user_name,
 };
 pub use command::write::{Condition, Write};
 pub use command::{

@@ -29,6 +29,9 @@
 //! |   24 | a `SavedClocks`                     | one at most, after type 11; level 7 |
 //! |   28 | an `ImportedRevisions`              | one at most, after type 11; level 7 |
 //! |   29 | a `SavedArchive`                    | by id, after type 9; level 7 |
+//! |   30 | a `SavedUserName`                   | by number, after type 14; level 7 |
+//! |   31 | a `UserNumber` and a `SavedChange`  | as those of type 13; level 7 |
+//! |   32 | a `UserNumber`, and the body of type 23 | as those of type 13; level 7 |
 //!
 //! Users come first, then horizons, then sessions, then idempotency keys, then leases, then claims
 //! of locks, then keys, then the history. The head has the numbers of sessions and keys and the
@@ -40,18 +43,20 @@
 
 mod access; // what limits a user besides its roles
 mod archive; // how far an archive reaches
+mod change; // the optional parts of a change, and the names of its users
 mod idempotency; // the idempotency keys of the last hour
 
 pub use access::{SavedLimitedName, SavedRoleStart};
 pub use archive::SavedArchive;
 use byteorder::{ByteOrder, LE};
+pub use change::{ChangeExtras, SavedUserName, UserNumber};
 pub use idempotency::{Fingerprint, SavedKeyUsage};
 use raft::{DiskId, Index, NodeId, Start};
 
 use crate::client::Written;
 use crate::codec::{
-    Address, DecodeError, Field, Later, Name, Reader, Rest, Trailing, decode, decode_start,
-    read_list, write_list,
+    Address, DecodeError, Elsewhere, Field, Later, Name, Reader, Rest, Trailing, decode,
+    decode_start, read_list, write_list,
 };
 use crate::command::import::ImportedRevisions;
 use crate::command::lease::LeaseId;
@@ -90,6 +95,9 @@ mod record_type {
     pub(super) const CLOCKS: u8 = 24;
     pub(super) const IMPORTED: u8 = 28;
     pub(super) const ARCHIVE: u8 = 29;
+    pub(super) const USER_NAME: u8 = 30;
+    pub(super) const USER_CHANGE: u8 = 31;
+    pub(super) const USER_LEASED_CHANGE: u8 = 32;
 }
 
 encoded! {
@@ -150,7 +158,7 @@ encoded! {
         pub is_own: bool,
         /// Whether every writer may renew the lease, because it had no owner and no keys when a
         /// user first used it.
-        pub stays_open: bool as access::InType,
+        pub stays_open: bool as Elsewhere,
         /// The client that has created the lease.
         pub holder: Holder as Trailing<Holder>,
     }
@@ -336,7 +344,7 @@ encoded! {
         /// The log index of the last write.
         pub modified: Index,
         /// When the key was created, or `None` if its last write has created it.
-        pub generation: Option<Generation> as InFront,
+        pub generation: Option<Generation> as Elsewhere,
         /// The bytes of the key.
         pub key: &'a [u8] as Key,
         /// The key's value.
@@ -375,9 +383,10 @@ pub enum Record<'a> {
     Kept(SavedRetention),
     /// A node of the tree in which the key history groups its older changes by key prefix.
     Branch(SavedBranch<'a>),
-    /// One change of a key in the key history, with the milliseconds that the lease of the replaced
-    /// record had left, if they are known.
-    Change(Option<u64>, SavedChange<'a>),
+    /// The name of a user who has made changes in the key history.
+    UserName(SavedUserName<'a>),
+    /// One change of a key in the key history.
+    Change(ChangeExtras, SavedChange<'a>),
     /// What the leaders have logged about the wall clock.
     Clocks(SavedClocks),
     /// The revisions of an imported store from which its readers can go on.
@@ -481,20 +490,6 @@ impl SavedBranch<'_> {
     }
 }
 
-impl SavedChange<'_> {
-    /// Appends the change to `out` as a snapshot record. `left_ms` is the time that the lease of
-    /// the replaced record had left.
-    pub fn encode(&self, left_ms: Option<u64>, out: &mut Vec<u8>) {
-        let code = if left_ms.is_some() { record_type::LEASED_CHANGE } else { record_type::CHANGE };
-        encode_record(out, code, |out| {
-            if let Some(left_ms) = &left_ms {
-                u64::write(left_ms, out);
-            }
-            SavedChange::write(self, out);
-        });
-    }
-}
-
 impl SavedClocks {
     /// Appends the record of the wall clock to `out` as a snapshot record.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -579,12 +574,11 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
             Record::Key(lease, SavedKey { generation, ..SavedKey::read(&mut reader, "key")? })
         }
         record_type::HISTORY => Record::History(decode(body)?),
-        record_type::CHANGE => Record::Change(None, decode(body)?),
-        record_type::LEASED_CHANGE => {
-            let mut reader = Reader::new(body);
-            let left_ms = u64::read(&mut reader, "time left")?;
-            Record::Change(Some(left_ms), SavedChange::read(&mut reader, "change")?)
-        }
+        record_type::USER_NAME => Record::UserName(decode(body)?),
+        record_type::CHANGE
+        | record_type::LEASED_CHANGE
+        | record_type::USER_CHANGE
+        | record_type::USER_LEASED_CHANGE => change::decode_change(code, body)?,
         record_type::CLOCKS => Record::Clocks(decode(body)?),
         record_type::IMPORTED => Record::Imported(decode(body)?),
         record_type::ARCHIVE => Record::Archive(decode(body)?),
@@ -656,7 +650,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let len = u32::read(&mut header, "record length")? as usize;
     let is_known = (record_type::HEAD..=record_type::OPEN_LEASE).contains(&code)
         || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code)
-        || (record_type::IMPORTED..=record_type::ARCHIVE).contains(&code);
+        || (record_type::IMPORTED..=record_type::USER_LEASED_CHANGE).contains(&code);
     if !is_known {
         return Err(unknown_type(code));
     }
@@ -751,18 +745,6 @@ impl Field<'_, Vec<(u8, Written)>> for Replies {
             Written::write(written, out);
         }
     }
-}
-
-/// A placeholder encoding that writes no bytes for `SavedKey::generation`, because a snapshot
-/// record stores that field in front of the `SavedKey`.
-struct InFront;
-
-impl Field<'_, Option<Generation>> for InFront {
-    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<Option<Generation>, DecodeError> {
-        Ok(None)
-    }
-
-    fn write(_: &Option<Generation>, _: &mut Vec<u8>) {}
 }
 
 /// The encoding of a key, whose length is checked when it is decoded.
@@ -1008,7 +990,8 @@ mod tests {
                             Record::History(history) => history.encode(&mut again),
                             Record::Kept(kept) => kept.encode(&mut again),
                             Record::Branch(branch) => branch.encode(&mut again),
-                            Record::Change(left_ms, change) => change.encode(left_ms, &mut again),
+                            Record::UserName(name) => name.encode(&mut again),
+                            Record::Change(extras, change) => change.encode(extras, &mut again),
         Record::Clocks(clocks) => clocks.encode(&mut again),
                             Record::Imported(imported) => imported.encode(&mut again),
     Record::Archive(archive) => archive.encode(&mut again),

@@ -122,7 +122,7 @@ fn choose(
         _ => {}
     }
     let preferred = match &pending.request {
-        Request::Read(Query::Events(_)) => servers.watched,
+        Request::Read(Query::Events(_) | Query::EventsBy { .. }) => servers.watched,
         request if request.is_later_page() => servers.lists.server_of(request).or(servers.leader),
         request if request.prefers_leader() => servers.leader,
         _ => None,

@@ -307,6 +307,7 @@ impl Script {
                             | Command::Clock(_)
                             | Command::TrimHistory { .. }
                             | Command::WriteBy { .. }
+                            | Command::OpenWrite { .. }
                             | Command::KeyedWrite { .. }
                             | Command::EndCaches { .. }
                             | Command::AddAdmin { .. } => {

@@ -68,7 +68,12 @@ impl Core {
                 self.finish(number, Err(ClerkError::PositionGone { oldest }));
             }
             (
-                Request::Read(Query::Events(_) | Query::Range { .. } | Query::Log { .. }),
+                Request::Read(
+                    Query::Events(_)
+                    | Query::EventsBy { .. }
+                    | Query::Range { .. }
+                    | Query::Log { .. },
+                ),
                 Reply::PositionGone { oldest, .. },
             ) => self.try_next_server(number, attempt_id, id, Reason::PositionGone { oldest }),
             // Other nodes may have capacity for another watch.

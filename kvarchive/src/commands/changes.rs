@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use cli::escape;
 use node::Replay;
 use raft::{EntryHeader, Index};
-use wire::{Change, Command, EventsRead, Op, RangeRead, Role, User, UserOp};
+use wire::{Change, Command, EventsRead, LEVEL_0_5, Op, RangeRead, Role, User, UserOp};
 
 use crate::catalog::timeline::{Goal, Timeline};
 use crate::catalog::{Catalog, Stretch};
@@ -69,7 +69,12 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
         )));
     }
     if printer.row_count == 0 {
-        return Err(Exit::No.with_message("none of these keys has changed in that time"));
+        return Err(Exit::No.with_message(match &args.user {
+            Some(user) => {
+                format!("{} has changed none of these keys in that time", escape(user.as_bytes()))
+            }
+            None => "none of these keys has changed in that time".to_owned(),
+        }));
     }
     Ok(())
 }
@@ -137,7 +142,17 @@ struct Printer {
     out: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
     keys: EventsRead,
+    /// The only user whose changes are printed, if `--user` was given.
+    user: Option<String>,
     row_count: u64,
+}
+
+/// A line of the output, without the position and the time of its entry.
+struct Row<'a> {
+    event: &'a str,
+    key: &'a [u8],
+    value: &'a [u8],
+    user: Option<&'a str>,
 }
 
 impl Printer {
@@ -145,33 +160,40 @@ impl Printer {
         let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
         let keys = EventsRead::watch(RangeRead::prefix(prefix), Index(0), 0);
         let out = BufWriter::new(io::stdout().lock());
-        Printer { out, is_terminal: io::stdout().is_terminal(), keys, row_count: 0 }
+        let user = args.user.clone();
+        Printer { out, is_terminal: io::stdout().is_terminal(), keys, user, row_count: 0 }
     }
 
     /// Prints a row for each change of a selected key by the entry that `replay` has just applied,
     /// and without a prefix for its change of a user. `header` is that entry's header.
     fn print(&mut self, replay: &Replay, header: &EntryHeader) -> io::Result<()> {
         let user_change = replay.last_user_change().filter(|_| self.keys.from.is_empty());
+        let has_names = LEVEL_0_5 <= replay.state().level().level;
+        let user = user_change.as_ref().map(|(command, _)| command.user());
+        let user = user.filter(|user| has_names && !user.is_empty());
         if let Some((name, action)) = user_change.and_then(describe_user_change) {
-            self.row(replay.position(), header, "user", name.as_bytes(), &action)?;
+            let row = Row { event: "user", key: name.as_bytes(), value: &action, user };
+            self.row(replay.position(), header, &row)?;
         }
         let Some(events) = replay.last_changes(&self.keys) else {
-            return self.row(replay.position(), header, "too-many", b"", b"");
+            let user = replay.last_change().and_then(|(_, user)| user);
+            let row = Row { event: "too-many", key: b"", value: b"", user };
+            return self.row(replay.position(), header, &row);
         };
-        for Change { position, kind, key, value, .. } in events.into_iter().map(Change::from) {
-            self.row(position, header, kind.name(), &key, &value)?;
+        for Change { position, kind, key, value, user, .. } in events.into_iter().map(Change::from)
+        {
+            let row = Row { event: kind.name(), key: &key, value: &value, user: user.as_deref() };
+            self.row(position, header, &row)?;
         }
         Ok(())
     }
 
-    fn row(
-        &mut self,
-        position: Index,
-        header: &EntryHeader,
-        event: &str,
-        key: &[u8],
-        value: &[u8],
-    ) -> io::Result<()> {
+    /// Prints a row, unless only the changes of another user are wanted.
+    fn row(&mut self, position: Index, header: &EntryHeader, row: &Row<'_>) -> io::Result<()> {
+        let Row { event, key, value, user } = *row;
+        if self.user.is_some() && self.user.as_deref() != user {
+            return Ok(());
+        }
         self.row_count += 1;
         let escape = if self.is_terminal { escape } else { cli::escape_controls };
         let value = match value.split_at_checked(SHOWN_VALUE_LEN_MAX) {
@@ -179,7 +201,8 @@ impl Printer {
             _ => escape(value),
         };
         let time = shown(header.wall_ms);
-        writeln!(self.out, "{}\t{time}\t{event}\t{}\t{value}", position.0, escape(key))?;
+        let user = user.map(|user| format!("\t{}", escape(user.as_bytes()))).unwrap_or_default();
+        writeln!(self.out, "{}\t{time}\t{event}\t{}\t{value}{user}", position.0, escape(key))?;
         if self.is_terminal { self.out.flush() } else { Ok(()) }
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! It compares the states at both ends, since one entry may delete more than the key history holds.
 
+mod authors; // who has changed the keys
+
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -12,6 +14,7 @@ use node::Replay;
 use raft::Index;
 use wire::{EventsRead, KeyRecord, RangeRead};
 
+use self::authors::AuthorsSoFar;
 use crate::catalog::timeline::Goal;
 use crate::failure::{Exit, Failure};
 use crate::keys::PrivateKeys;
@@ -76,7 +79,7 @@ fn replay(
     let mut earlier = records(&replayer.replay, range);
     let has_gap = reach < last;
     let without_gap = if has_gap { Goal::exactly(reach) } else { end };
-    note_time_left(&mut replayer, range, &mut earlier, without_gap)?;
+    let mut authors = follow_span(&mut replayer, range, &mut earlier, without_gap)?;
     if has_gap {
         drop(replayer);
         replayer = reader.replay_for(Goal { until: last, ..end })?;
@@ -98,6 +101,10 @@ fn replay(
     drop(replayer);
     follow_later_bases(reader, followed_until, &mut unchanged)?;
     for key in &mut keys {
+        key.authors = authors.take(&key.key);
+        if has_gap {
+            key.authors.add_unknown();
+        }
         key.is_recreated = key.end_version.is_none() && !unchanged.versions.contains_key(&key.key);
     }
     Ok(Span { start: first.0, end: end.0, followed_until: followed_until.0, keys })
@@ -125,18 +132,20 @@ fn follow_later_bases(
     Ok(())
 }
 
-/// Replays the log up to `goal`. Each leased one of the `records` gets the time that it had left
-/// when it was replaced, if the key history tells that.
-fn note_time_left(
+/// Replays the log up to `goal`, and returns who has changed the keys. Each leased one of the
+/// `records` gets the time that it had left when it was replaced, if the key history tells that.
+fn follow_span(
     replayer: &mut Replayer<'_, '_>,
     range: &RangeRead,
     records: &mut [KeyRecord],
     goal: Goal,
-) -> Result<(), Failure> {
+) -> Result<AuthorsSoFar, Failure> {
+    let mut authors = AuthorsSoFar::new(range, records);
     let leased = records.iter().filter(|record| record.lease.is_some());
     let mut unchanged = Unchanged::new(range, leased.map(|it| (it.key.clone(), Some(it.version))));
     let mut times_left = BTreeMap::new();
     replayer.advance(goal, |replay, _| {
+        authors.add(replay);
         for key in unchanged.take_changed(replay) {
             let replaced = replay.records_at(RangeRead::key(&key[..]), replay.position().prev());
             times_left.extend(replaced.and_then(|it| Some((key, it.first()?.remaining_ms?))));
@@ -146,7 +155,7 @@ fn note_time_left(
     for record in records {
         record.remaining_ms = times_left.get(&record.key).copied();
     }
-    Ok(())
+    Ok(authors)
 }
 
 fn records(replay: &Replay, range: &RangeRead) -> Vec<KeyRecord> {

@@ -37,6 +37,14 @@ impl Site {
         position
     }
 
+    /// Runs later commands as a new user `name`, who needs no roles.
+    fn log_in_as(&mut self, name: &str) {
+        let file = self.archive.path(name).display().to_string();
+        self.kvcli(&format!("user add {name}")).expect_code(0);
+        self.kvcli(&format!("user token {name} {file}")).expect_code(0);
+        self.cluster.kvcli_args = vec![format!("--token-file={file}")];
+    }
+
     fn save(&self) {
         self.archive.save(&self.cluster).expect_code(0);
     }
@@ -180,6 +188,38 @@ fn a_revert_refuses_a_span_that_the_archive_of_this_cluster_does_not_have() {
     backwards.expect_code(2).expect_output(&["earlier than --to"]);
     let other = Site { cluster: Cluster::start(1), archive: site.archive };
     other.revert(&span).expect_code(1).expect_output(&["no archive of this cluster"]);
+}
+
+#[test]
+fn changes_and_a_revert_name_the_users_even_of_a_delete_that_was_too_large_for_the_history() {
+    let mut site = Site::start();
+    site.kvcli("cluster history 4MiB").expect_code(0);
+    for number in 0..5 {
+        site.cluster.clerk().put(format!("a/big/{number}"), vec![b'v'; 1 << 20]).unwrap();
+    }
+    let start = site.write("put a/small 1");
+    site.log_in_as("ann");
+    site.write("put a/small 2, put a/new 2");
+    site.log_in_as("bob");
+    let end = site.write("put a/small 3, delete --prefix a/big/ --yes");
+    site.save();
+    site.write("put a/new 4");
+    let rows = |user| {
+        let ran = site.archive.read("changes", &format!("--user {user}")).expect_code(0);
+        let listed = text(&ran.stdout);
+        Vec::from_iter(listed.lines().map(|row| row.splitn(3, '\t').last().unwrap().to_owned()))
+    };
+    assert_eq!(
+        rows("ann")[..3],
+        ["put\ta/small\t2\tann", "put\ta/new\t2\tann", "user\tbob\tadd\tann"]
+    );
+    assert_eq!(rows("bob"), ["put\ta/small\t3\tbob", "too-many\t\t\tbob"]);
+    site.archive.read("changes", "--user cat").expect_code(1).expect_output(&["cat has changed"]);
+
+    let plan = site.revert(&format!("a/new --to {start} --until now --dry-run")).expect_code(0);
+    assert_eq!(text(&plan.stdout), "removed\ta/new\t4\t\tchanged by ann, bob\n");
+    let ran = site.revert(&format!("--prefix a/ --to {start} --until {end} --yes")).expect_code(0);
+    ran.expect_output(&["+ a/big/0 (changed by bob)", "- a/small (changed by ann, bob)  3"]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use self::leases::Replacement;
 use self::step::Step;
 use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
-use crate::commands::history::diff::{Counts, Difference, Printer};
+use crate::commands::history::diff::{AuthorsByKey, Counts, Difference, Printer};
 use crate::failure::Failure;
 use crate::input::question;
 use crate::output::{self, key_count};
@@ -103,6 +103,12 @@ impl<'a> Planner<'a> {
         let out = BufWriter::new(out);
         let counts = Counts::default();
         Planner { seen_at, steps: Vec::new(), counts, out, printer, shown_max, settings }
+    }
+
+    /// Lets the plan say who has changed its keys.
+    pub(super) fn naming(mut self, authors: AuthorsByKey) -> Planner<'a> {
+        self.printer.authors = authors;
+        self
     }
 
     /// Adds the step that makes this difference. The key gets a new lease if there is a

@@ -416,7 +416,10 @@ impl Shared {
                 | Query::WhoIs { .. },
             ) => None,
             Request::Read(
-                Query::Range { view: false, .. } | Query::Events(_) | Query::LeaseKeys { .. },
+                Query::Range { view: false, .. }
+                | Query::Events(_)
+                | Query::EventsBy { .. }
+                | Query::LeaseKeys { .. },
             ) => Some(Reply::Rejected { reason: wire::RejectedReason::Version }),
             Request::Read(Query::Range {
                 stale,
@@ -709,7 +712,10 @@ fn name_of(request: &Request<'_>) -> String {
         Request::Read(Query::Users | Query::WhoAmI | Query::WhoIs { .. }) => "users".into(),
         Request::Read(Query::WaitLock { .. }) => "wait lock".into(),
         Request::Read(
-            Query::Range { view: false, .. } | Query::Events(_) | Query::LeaseKeys { .. },
+            Query::Range { view: false, .. }
+            | Query::Events(_)
+            | Query::EventsBy { .. }
+            | Query::LeaseKeys { .. },
         ) => "history".into(),
         Request::Read(Query::Locks { .. }) => "locks".into(),
         Request::Read(Query::Base | Query::Log { .. }) => unreachable!("only archivers ask"),

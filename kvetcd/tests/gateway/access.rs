@@ -46,6 +46,15 @@ pub(crate) fn token(cluster: &Cluster, user: &str) -> String {
 }
 
 #[test]
+fn the_history_names_the_user_who_has_logged_in_at_the_gateway() {
+    let (cluster, gateway) = start("");
+    run(&cluster, USERS);
+    let app = log_in(&gateway, "app", &token(&cluster, "app")).unwrap();
+    app.call("kv/put", json!({"key": "app/k"})).unwrap();
+    run(&cluster, "kvcli --token-file admin.token history app/k --user app");
+}
+
+#[test]
 fn roles_apply_at_every_gateway_and_a_removed_user_loses_access() {
     let (cluster, gateway) = start("");
     run(&cluster, USERS);

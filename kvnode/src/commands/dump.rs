@@ -247,12 +247,17 @@ impl<W: Write> Printer<W> {
             snapshot::Record::Imported(revisions) => {
                 self.line(format!("    {}", imported(revisions)))
             }
-            snapshot::Record::Change(_, change) => {
+            snapshot::Record::UserName(user) => {
+                self.line(format!("    user {} is {:?}", user.number.0, user.name))
+            }
+            snapshot::Record::Change(extras, change) => {
+                let user =
+                    extras.user.map(|user| format!(" by user {}", user.0)).unwrap_or_default();
                 let old = change
                     .old
                     .map_or("nothing".to_owned(), |old| format!("version {}", old.version));
                 self.line(format!(
-                    "      {} {:?} of {} replaced {old}",
+                    "      {} {:?} of {}{user} replaced {old}",
                     change.at.position,
                     change.kind,
                     bytes(change.key)
@@ -411,6 +416,10 @@ fn command(command: &Command<'_>) -> String {
         )
         .trim_end()
         .to_owned(),
+        &Command::OpenWrite { user, host, write_id, op } => format!(
+            "{} without roles",
+            self::command(&Command::WriteBy { author: wire::Author { user, host }, write_id, op })
+        ),
         &Command::KeyedWrite { key, author, write_id, op } => format!(
             "{} idempotency key {} of {:?}",
             self::command(&Command::WriteBy { author, write_id, op }),

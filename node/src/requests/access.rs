@@ -156,7 +156,9 @@ impl<'a> Access<'a> {
             Query::Range { read, .. } => {
                 need_range(user, Role::Read, &read.from, read.to.as_deref())
             }
-            Query::Events(read) => need_range(user, Role::Read, &read.from, read.to.as_deref()),
+            Query::Events(read) | Query::EventsBy { read, .. } => {
+                need_range(user, Role::Read, &read.from, read.to.as_deref())
+            }
             Query::LeaseKeys { lease, from } => {
                 // Without keys it returns only the TTL, which a gateway reads with each renewal.
                 let usage = if from.is_none() { LeaseUse::Renew } else { LeaseUse::Revoke };
@@ -285,10 +287,18 @@ impl<'a> Access<'a> {
 
     /// The name that these credentials prove. There may be no such user.
     pub(super) fn name_in(&self, credentials: &Credentials) -> Option<String> {
+        self.borrow_name_in(credentials).map(str::to_owned)
+    }
+
+    /// Like `name_in`, without a copy of the name.
+    pub(super) fn borrow_name_in<'b>(&self, credentials: &'b Credentials) -> Option<&'b str>
+    where
+        'a: 'b,
+    {
         match &credentials.token {
-            None => credentials.certificate.as_ref().map(|certificate| certificate.name.clone()),
-            Some(token) if self.awaited_admin() == Some(*token) => Some(FIRST_ADMIN.to_owned()),
-            Some(token) => self.state.users.with_token(token).map(|user| user.name.clone()),
+            None => credentials.certificate.as_ref().map(|certificate| &*certificate.name),
+            Some(token) if self.awaited_admin() == Some(*token) => Some(FIRST_ADMIN),
+            Some(token) => self.state.users.with_token(token).map(|user| &*user.name),
         }
     }
 

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use raft::Index;
 use wire::snapshot::Dated;
 use wire::{
-    At, Command, DecodedOp, EventsRead, HistoryStatus, Query, RangePage, RangeRead, RejectedReason,
-    Reply, Step, Written,
+    At, BusyReason, Command, DecodedOp, EventsRead, HistoryStatus, Query, RangePage, RangeRead,
+    RejectedReason, Reply, Step, Written,
 };
 
 use super::read_path::REPLY_OVERHEAD;
@@ -45,15 +45,28 @@ impl Node {
         })
     }
 
-    /// Answers a watch with a page of the changes after the log position that it names.
-    pub(super) fn events(&self, request: &RequestId, read: &EventsRead) -> Reply {
+    /// Answers a watch with a page of the changes after the log position that it names, or with
+    /// only those of `user`.
+    pub(super) fn events(
+        &self,
+        request: &RequestId,
+        read: &EventsRead,
+        user: Option<&str>,
+    ) -> Reply {
+        // Only a linearizable read is sure to know the level, and the first page is one.
+        if user.is_some() && read.wait_ms.is_none() && self.state.level.level < wire::LEVEL_0_5 {
+            return match self.replica.may_raise_level(&self.state) {
+                true => Reply::Busy { reason: BusyReason::RaisingLevel },
+                false => Reply::Rejected { reason: RejectedReason::Level },
+            };
+        }
         let now = Dated { position: self.state.last_applied().index, wall_ms: self.wall_ms() };
         if Some(now.position) < read.since {
             return FUTURE;
         }
         let visible = self.access().visible_from(&request.caller, KeyRange::of_events(read));
         self.page(request.account(), |allowance| {
-            let page = visible.events(&self.state.keyspace, read, now, allowance)?;
+            let page = visible.events(&self.state.keyspace, read, user, now, allowance)?;
             // Without a leader, or if it waits for a snapshot or for disk space, this node hears of
             // no changes. Another may.
             Ok(if page.events.is_empty() && self.is_behind() {

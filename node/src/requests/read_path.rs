@@ -44,10 +44,10 @@ impl Node {
             }
             // The rest of a list of changes. This node has all changes of the entry after `since`.
             Query::Events(EventsRead { since: Some(since), wait_ms: Some(0), .. })
-                if may_watch(since.next()) =>
-            {
-                true
-            }
+            | Query::EventsBy {
+                read: EventsRead { since: Some(since), wait_ms: Some(0), .. },
+                ..
+            } if may_watch(since.next()) => true,
             Query::Events(ref read)
                 if let (Some(since), Some(wait_ms), None) =
                     (read.since, read.wait_ms, read.cursor)
@@ -193,7 +193,8 @@ impl Node {
             Query::ScanNext { scan } => {
                 self.requests.scans.next(&mut self.state.keyspace, request.client, *scan, clock)
             }
-            Query::Events(read) => self.events(request, read),
+            Query::Events(read) => self.events(request, read, None),
+            Query::EventsBy { user, read } => self.events(request, read, Some(user)),
             Query::Leases { after } => self.leases(&request.caller, *after),
             Query::LeaseKeys { lease, from } => self.lease_keys(*lease, from.as_deref()),
             Query::WaitLock { name, token, .. } => self.claim(&ClaimId::new(name, *token)),
@@ -359,7 +360,7 @@ impl Node {
             | Query::LeaseKeys { .. }
             | Query::Log { .. }
             | Query::Locks { .. } => page_bytes_max,
-            Query::Events(read) => self.changes_len(read),
+            Query::Events(read) | Query::EventsBy { read, .. } => self.changes_len(read),
             Query::Leases { .. } => {
                 LEASES_PER_PAGE_MAX * (size_of::<LeaseStatus>() + HOLDER_LEN_MAX)
             }

@@ -90,7 +90,9 @@ impl RequestKind {
             Request::Read(
                 Query::Range { .. } | Query::ScanNext { .. } | Query::Backup { .. } | Query::Base,
             ) => RequestKind::Scan,
-            Request::Read(Query::Events(_) | Query::WaitLock { .. }) => RequestKind::Watch,
+            Request::Read(Query::Events(_) | Query::EventsBy { .. } | Query::WaitLock { .. }) => {
+                RequestKind::Watch
+            }
             Request::Status
             | Request::Members
             | Request::ChangeMembers { .. }

@@ -367,9 +367,17 @@ impl Node {
             host: host.trim_matches(['[', ']']),
         };
         let op = *op.op();
+        let is_level_7 = wire::LEVEL_0_5 <= self.state.level.level;
         let command = match keyed {
-            Some(Keyed { key, .. }) if wire::LEVEL_0_5 <= self.state.level.level => {
+            Some(Keyed { key, .. }) if is_level_7 => {
                 Command::KeyedWrite { key, author, write_id, op }
+            }
+            _ if is_level_7
+                && author.user.is_empty()
+                && (op.may_change_keys() || matches!(op, Op::User(_)))
+                && let Some(user) = self.access().borrow_name_in(&caller.credentials) =>
+            {
+                Command::OpenWrite { user, host: author.host, write_id, op }
             }
             _ if author != Author::default() => Command::WriteBy { author, write_id, op },
             Some(_) => Command::Write { write_id, op },

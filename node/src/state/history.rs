@@ -21,6 +21,7 @@ mod queue; // changes in the order of the log
 pub(crate) mod snapshot; // the history in a snapshot
 #[cfg(test)]
 mod tests;
+mod user_names; // the names of the users who have made the changes
 
 use std::rc::Rc;
 
@@ -31,7 +32,7 @@ use index::KeyIndex;
 use itertools::Itertools as _;
 use queue::Queue;
 use raft::Index;
-use wire::snapshot::{Dated, SavedHistory, SavedRetention};
+use wire::snapshot::{Dated, SavedHistory, SavedRetention, UserNumber};
 use wire::{ChangeKind, ClockNote, HistoryBudget, HistoryLimit, HistoryStatus, ImportedRevisions};
 
 use crate::limits::Bounds;
@@ -163,7 +164,8 @@ impl History {
         let numbers = retention.into_iter().chain(budget).filter(|_| self.is_replicated());
         let SavedHistory { budget, revision, compacted, added_bytes, age_ms } = self.head;
         let head = [budget.unwrap_or(0), revision.0, compacted.0, added_bytes].into_iter();
-        let changes = self.is_replicated().then_some(self.index.digest);
+        let changes = std::iter::once(self.index.digest).chain(self.index.users.digest());
+        let changes = changes.filter(|_| self.is_replicated());
         let all = head.chain(age_ms).chain(numbers).chain(changes).chain(self.clocks.digest());
         let imported = self.imported.into_iter().flat_map(|imported| {
             let ImportedRevisions { first, last, position, has_other_keys } = imported;
@@ -309,7 +311,8 @@ impl History {
     }
 
     /// Records a change of a key, and drops only as many old changes as the new one displaces.
-    /// `left` is the time that the lease of the `old` record has left.
+    /// `left` is the time that the lease of the `old` record has left. `user` has made the change,
+    /// or is empty.
     pub(crate) fn push(
         &mut self,
         now: Moment,
@@ -317,6 +320,7 @@ impl History {
         key: &[u8],
         old: Option<Slot<&[u8]>>,
         left: TimeLeft,
+        user: &str,
     ) {
         self.retention.wall_ms = self.retention.wall_ms.max(self.entry_wall_ms);
         let change =
@@ -326,7 +330,8 @@ impl History {
         let limit = self.limit_bytes();
         let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
         let bytes_max = self.bytes().max(limit);
-        let change = Rc::new(Change { left, ..change });
+        let user = self.index.users.number_or_add(user);
+        let change = Rc::new(Change { left, user, ..change });
         self.index.add(&change);
         self.recent.push(change);
         while self.recent.bytes() > recent_max {
@@ -405,6 +410,21 @@ impl History {
     }
 
     // Reading.
+
+    /// Returns the name of the user who has made a change of this history.
+    pub(crate) fn user_of(&self, change: &Change) -> Option<&str> {
+        self.index.users.name(change.user?)
+    }
+
+    /// Returns the number that the changes of the user `name` have, or `None` if none is kept.
+    pub(super) fn user_number(&self, name: &str) -> Option<UserNumber> {
+        self.index.users.number(name)
+    }
+
+    /// Returns the newest change, unless it is no longer among the recent ones.
+    pub(crate) fn last_change(&self) -> Option<&Change> {
+        self.recent.last_early(&|_| true)
+    }
 
     /// Returns the log position and time after which all changes of `range` are kept. The other
     /// methods must not be asked about an earlier time, unless the keys did not change in between.

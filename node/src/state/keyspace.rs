@@ -7,6 +7,7 @@ mod import; // keys from another store, with their revisions
 pub(crate) mod past; // reads at any position
 mod removal; // removing many keys in slices
 mod txn; // transactions
+mod writer; // the user that the history names for a change
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,6 +24,7 @@ use wire::{
     ChangeKind, ClaimState, Condition, DecodedOp, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim,
     LockOp, NewLease, Op, Role, User, Write,
 };
+use writer::Writer;
 
 use crate::limits::Bounds;
 use crate::state::hash::mix;
@@ -54,6 +56,8 @@ pub(crate) struct Keyspace {
     /// Whether a compaction stops at the last change of a key, as it does from level 7 on. It is
     /// set at the start of each entry.
     pub(super) compacts_to_last_change: bool,
+    /// The client whose write is being executed.
+    pub(super) writer: Writer,
     /// The number of keys that the entry's command has deleted so far.
     deleted: u64,
     /// The deletions of keys, leases or old changes that the log entry being applied has yet to
@@ -513,6 +517,7 @@ impl Keyspace {
             }
             LeaseOp::Keep { lease } => self.leases.keep(index, time_ms, lease),
             LeaseOp::Revoke { lease } if self.leases.revoke(index, time_ms, lease) => {
+                self.writer.revokes(lease);
                 self.expire_leases(index, time_ms);
                 self.finish_lease(lease);
                 true
@@ -630,7 +635,7 @@ impl Keyspace {
                 }
                 None => Generation { created: index, writes: 1 },
             };
-            self.history.push(self.now, kind, key, old, left);
+            self.history.push(self.now, kind, key, old, left, self.writer.user());
             Slot {
                 value: NewValue { kept_len, added },
                 checksum: crc32c_append(checksum, added),
@@ -658,7 +663,8 @@ impl Keyspace {
             self.deleted_version_max = self.deleted_version_max.max(slot.version);
             self.data_bytes -= counted_bytes(key, slot.value.len());
             self.deleted += u64::from(kind == ChangeKind::Delete);
-            self.history.push(self.now, kind, key, Some(slot), left);
+            let user = self.writer.of_removal(kind, slot.lease);
+            self.history.push(self.now, kind, key, Some(slot), left, user);
         })
     }
 }

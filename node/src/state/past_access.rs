@@ -38,24 +38,26 @@ impl VisibleFrom {
     /// Returns a page of the changes that the client may see, like `Keyspace::events`.
     ///
     /// The first position was the cluster's revision at the time of the grant, and clients may
-    /// watch from that revision on. So its own changes can be read, but not what they replaced.
+    /// watch from that revision on. So its own changes can be read, but not what they replaced,
+    /// or who has made them.
     pub(crate) fn events(
         self,
         keyspace: &Keyspace,
         read: &EventsRead,
+        user: Option<&str>,
         now: Dated,
         allowance: &mut Allowance,
     ) -> Result<EventsPage, Gone> {
         let VisibleFrom(first) = self;
         let range = KeyRange::of_events(read);
         let page = match read.since {
-            Some(since) if first <= since => keyspace.events(read, now, allowance),
+            Some(since) if first <= since => keyspace.events(read, user, now, allowance),
             Some(since) => VisibleFrom(first.prev())
                 .check(keyspace, range, since)
-                .and_then(|()| keyspace.events(read, now, allowance)),
+                .and_then(|()| keyspace.events(read, user, now, allowance)),
             None => {
                 let since = Some(first.max(keyspace.oldest(range)));
-                keyspace.events(&EventsRead { since, ..read.clone() }, now, allowance)
+                keyspace.events(&EventsRead { since, ..read.clone() }, user, now, allowance)
             }
         };
         let mut page = page.map_err(|Gone(oldest)| Gone(oldest.max(first)))?;
@@ -68,6 +70,10 @@ impl VisibleFrom {
                 version,
                 ..KeyRecord::default()
             });
+            event.user = None;
+        }
+        if user.is_some() {
+            page.events.retain(|event| event.user.is_some());
         }
         Ok(page)
     }

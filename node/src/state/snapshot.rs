@@ -275,7 +275,8 @@ impl Loading {
             }
             (Record::Kept(kept), Some(_)) if history.restore_retention(kept) => Ok(()),
             (Record::Branch(branch), Some(_)) if history.restore_branch(&branch) => Ok(()),
-            (Record::Change(left_ms, change), _) if history.restore_change(left_ms, &change) => {
+            (Record::UserName(name), Some(_)) if history.restore_user(name) => Ok(()),
+            (Record::Change(extras, change), _) if history.restore_change(extras, &change) => {
                 Ok(())
             }
             (Record::Clocks(clocks), Some(_)) => {

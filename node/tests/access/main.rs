@@ -5,6 +5,7 @@
 mod common;
 mod isolation; // what one user can do to another
 mod leases; // leases without an owner
+mod names; // who has made a change
 mod past; // how much of the history a role shows
 mod without_admin; // roles and removed users, also before there is an admin
 
@@ -69,8 +70,13 @@ struct World {
 impl World {
     /// Starts a node without users, which creates an admin if `first_admin` is a token.
     fn empty(first_admin: Option<wire::TokenHash>) -> World {
+        World::at_most_at(wire::LEVEL_MAX, first_admin)
+    }
+
+    /// Like `empty`, with a program that supports no level above `level_max`.
+    fn at_most_at(level_max: u16, first_admin: Option<wire::TokenHash>) -> World {
         let disk = FakeDisk::new();
-        let config = common::init(&disk);
+        let config = NodeConfig { level_max, ..common::init(&disk) };
         let stored = Stored::open(disk, &config.identity, Options::default(), config.level_max)
             .expect("an intact disk");
         let config = NodeConfig {

@@ -11,7 +11,7 @@ const TOKEN: TokenHash = TokenHash([7; 32]);
 
 impl World {
     /// Starts a cluster whose only user, that of `USER`, has no roles.
-    fn without_admin() -> World {
+    pub(crate) fn without_admin() -> World {
         let mut world = World::empty(None);
         while world.node.state().level().level < wire::LEVEL_0_5 {
             assert!(world.now_us < 1_000 * TICK_US, "the level does not rise");

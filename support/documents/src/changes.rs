@@ -19,6 +19,8 @@ pub struct Event<'a> {
     age_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     time_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<&'a str>,
 }
 
 impl<'a> Event<'a> {
@@ -28,6 +30,10 @@ impl<'a> Event<'a> {
 
     pub fn dated(self, age_ms: Option<u64>, time_ms: Option<u64>) -> Event<'a> {
         Event { age_ms, time_ms, ..self }
+    }
+
+    pub fn by(self, user: Option<&'a str>) -> Event<'a> {
+        Event { user, ..self }
     }
 
     pub fn of_key(self, pair: Pair<'a>, version: u64) -> Event<'a> {

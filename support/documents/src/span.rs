@@ -6,6 +6,8 @@ use std::num::NonZeroU64;
 use serde::{Deserialize, Serialize};
 use wire::{KeyRecord, LeaseId};
 
+use crate::Authors;
+
 /// The keys that differ between two log positions.
 #[derive(Serialize, Deserialize)]
 pub struct Span {
@@ -28,6 +30,9 @@ pub struct SpanKey {
     pub end_version: Option<u64>,
     /// Whether the span has deleted the key, and a later entry has created it again.
     pub is_recreated: bool,
+    /// Who has changed the key within the span.
+    #[serde(default)]
+    pub authors: Authors,
 }
 
 /// The content of a key before a span.
@@ -56,6 +61,7 @@ impl SpanKey {
             }),
             end_version: later.map(|record| record.version),
             is_recreated: false,
+            authors: Authors::default(),
         })
     }
 

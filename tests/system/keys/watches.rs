@@ -213,6 +213,7 @@ fn a_watch_without_a_start_position_first_reports_the_current_log_position() {
         key: b"watched/1".to_vec(),
         version: 1,
         value: Vec::new(),
+        user: None,
     };
     assert_eq!(
         watch.next().expect("it never ends").expect("an update"),

@@ -32,7 +32,7 @@ pub(crate) struct Response {
 }
 
 /// Runs `curl` with these arguments; returns the status and the body of the response.
-fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> Response {
+pub(crate) fn curl(cluster: &Cluster, number: usize, path: &str, args: &[&str]) -> Response {
     let mut command = programs::command("curl");
     command
         .args(["--silent", "--show-error", "--max-time", "60", "--write-out", "\n%{http_code}"])

@@ -28,10 +28,13 @@ fn the_key_browser_escapes_hostile_keys_and_values_and_enforces_roles() {
 
     let token = std::fs::read_to_string(add_users(&mut cluster)).expect("a token");
     text(&cluster, "user grant app read app/");
+    text(&cluster, "put app/port second");
     browser.click("Keys").shows(&["Only users may read keys"]);
     browser.enter("token", "wrong").click("Sign in").shows(&["no user has this token"]);
     let page = browser.enter("token", token.trim()).click("Sign in").shows(&["app/\tread"]);
     assert!(!page.contains("many/"), "{page}");
+    browser.click("app/").shows(&["port\tsecond"]);
+    browser.click("port").shows(&["second\tadmin"]);
     browser.click("app/").shows(&["port\tsecond"]);
     browser.enter("prefix", "zebra").click("Open key").shows(&["app may not read zebra"]);
     browser.click("Leases").shows(&["No leases that you may see"]);

@@ -4,8 +4,8 @@
 use raft::Index;
 use smallvec::SmallVec;
 
-use crate::codec::{DecodeError, Field, Reader};
-use crate::limits::{KEY_LEN_MAX, KEYS_LEN_MAX, KEYS_MAX};
+use crate::codec::{DecodeError, Field, Name, Reader};
+use crate::limits::{KEY_LEN_MAX, KEYS_LEN_MAX, KEYS_MAX, NAME_LEN_MAX};
 use crate::{
     EventsRead, LeaseId, RangeRead, RejectedReason, TokenHash, validate_key, validate_range,
 };
@@ -105,6 +105,14 @@ encoded! {
             /// position, digest and time.
             after: Option<Index>,
         } = 14,
+        /// Like `Events`, but returns only the changes of one user, and never waits for one. Level
+        /// 7.
+        EventsBy {
+            /// The name of the user, who need not exist any more.
+            user: String as Name,
+            /// The range, and the options of the read.
+            read: EventsRead,
+        } = 20,
     }
 
     /// The reply to `Query::Log`: consecutive log entries, with the answering node's position,
@@ -186,6 +194,23 @@ impl Query {
         Query::Range { stale, view: true, read }
     }
 
+    /// Returns a read of changes: those of `user`, or all.
+    pub fn events(read: EventsRead, user: Option<String>) -> Query {
+        match user {
+            Some(user) => Query::EventsBy { user, read },
+            None => Query::Events(read),
+        }
+    }
+
+    /// Returns the parts of a read of changes, as `events` takes them, or `None` for other queries.
+    pub fn as_events(&self) -> Option<(&EventsRead, Option<&str>)> {
+        match self {
+            Query::Events(read) => Some((read, None)),
+            Query::EventsBy { user, read } => Some((read, Some(user))),
+            _ => None,
+        }
+    }
+
     /// Whether this is a stale read, which may return an outdated state.
     pub fn is_stale(&self) -> bool {
         matches!(self, Query::Get { stale: true, .. } | Query::Range { stale: true, .. })
@@ -197,6 +222,7 @@ impl Query {
         match self {
             Query::Get { keys, .. } => keys.encoded.len(),
             Query::Range { read: RangeRead { from, to, .. }, .. }
+            | Query::EventsBy { read: EventsRead { from, to, .. }, .. }
             | Query::Events(EventsRead { from, to, .. }) => {
                 from.len() + to.as_ref().map_or(0, Vec::len)
             }
@@ -217,12 +243,16 @@ impl Query {
     ///
     /// # Errors
     /// `KeyEmpty` or `KeyTooLong` for an invalid key, and `TooLarge` for a get above `KEYS_MAX` or
-    /// `KEYS_LEN_MAX`.
+    /// `KEYS_LEN_MAX`, or a name above `NAME_LEN_MAX`.
     #[inline]
     pub fn validate(&self) -> Result<(), RejectedReason> {
         match self {
             Query::Get { keys, .. } => keys.validate(),
+            Query::EventsBy { user, .. } if user.len() > NAME_LEN_MAX => {
+                Err(RejectedReason::TooLarge)
+            }
             Query::Range { read: RangeRead { from, to, .. }, .. }
+            | Query::EventsBy { read: EventsRead { from, to, .. }, .. }
             | Query::Events(EventsRead { from, to, .. }) => validate_range(from, to.as_deref()),
             Query::LeaseKeys { from, .. } => validate_range(b"", from.as_deref()),
             Query::WaitLock { name, .. } | Query::Locks { from: name, .. } => {

@@ -2,7 +2,7 @@
 
 use raft::Index;
 
-use crate::codec::Many;
+use crate::codec::{DecodeError, Elsewhere, Field, Many, Name, Reader};
 use crate::{KeyRecord, RangeRead};
 
 encoded! {
@@ -67,7 +67,7 @@ encoded! {
         /// requested keys.
         pub oldest: Index,
         /// The changes, in log order.
-        pub events: Vec<KeyEvent> as Many,
+        pub events: Vec<KeyEvent> as EventsThenUsers,
     }
 
     /// A change of a key, with the records before and after it. At least one of them is present.
@@ -90,6 +90,50 @@ encoded! {
         pub previous: Option<KeyRecord>,
         /// The key's record after the change. `None`: it is gone.
         pub record: Option<KeyRecord>,
+        /// The user who has made the change, or has revoked the key's lease. `None`: the lease has
+        /// expired, the client was anonymous, or the change is older than level 7 or than the
+        /// reader's role.
+        pub user: Option<String> as Elsewhere,
+    }
+}
+
+/// The encoding of the events at the end of a reply. Their users follow in a list of their own,
+/// which clients of 0.4.0 ignore and its nodes do not send. It ends with the last event that has a
+/// user.
+struct EventsThenUsers;
+
+impl Field<'_, Vec<KeyEvent>> for EventsThenUsers {
+    #[cfg(test)]
+    const TYPE_NAME: &'static str =
+        "count 4, then that many `KeyEvent`; count 4, then that many name";
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Vec<KeyEvent>, DecodeError> {
+        let mut events: Vec<KeyEvent> = Many::read(reader, what)?;
+        if reader.is_empty() {
+            return Ok(events);
+        }
+        let offset = reader.offset();
+        let count = u32::read(reader, "users")?;
+        let wrong_count = DecodeError::OutOfRange { what: "users", offset, found: count.into() };
+        let named = events.get_mut(..count as usize).ok_or(wrong_count)?;
+        for event in named.iter_mut() {
+            let name: &str = Name::read(reader, "user")?;
+            event.user = (!name.is_empty()).then(|| name.to_owned());
+        }
+        if named.last().is_some_and(|last| last.user.is_none()) {
+            return Err(wrong_count);
+        }
+        Ok(events)
+    }
+
+    fn write(events: &Vec<KeyEvent>, out: &mut Vec<u8>) {
+        Many::write(events, out);
+        let last = events.iter().rposition(|event| event.user.is_some());
+        let named = &events[..last.map_or(0, |last| last + 1)];
+        u32::write(&u32::try_from(named.len()).expect("a reply is short"), out);
+        for event in named {
+            Name::write(&event.user.as_deref().unwrap_or_default(), out);
+        }
     }
 }
 
@@ -108,6 +152,8 @@ pub struct Change {
     /// The new value, or the appended bytes. Empty if the key is gone, or if only keys were
     /// requested.
     pub value: Vec<u8>,
+    /// The user who has made the change, as in [`KeyEvent::user`].
+    pub user: Option<String>,
 }
 
 impl ChangeKind {
@@ -165,15 +211,16 @@ impl KeyEvent {
     #[doc(hidden)]
     pub fn encoded_len(&self) -> usize {
         KeyRecord::OVERHEAD
+            + self.user.as_ref().map_or(0, String::len)
             + self.previous.iter().chain(&self.record).map(KeyRecord::encoded_len).sum::<usize>()
     }
 }
 
 impl From<KeyEvent> for Change {
-    fn from(KeyEvent { position, kind, kept_len, previous, record, .. }: KeyEvent) -> Change {
+    fn from(KeyEvent { position, kind, kept_len, previous, record, user, .. }: KeyEvent) -> Change {
         let gone = previous.map(|previous| KeyRecord { value: Vec::new(), ..previous });
         let KeyRecord { key, mut value, version, .. } = record.or(gone).unwrap_or_default();
         value.drain(..value.len().min(kept_len as usize));
-        Change { position, kind, key, version, value }
+        Change { position, kind, key, version, value, user }
     }
 }

@@ -330,6 +330,18 @@ impl<'a> UserOp<'a> {
     }
 }
 
+/// Parses the name by which somebody asks for a user's changes.
+///
+/// # Errors
+/// A message for people, if no user or certificate can have this name.
+pub fn parse_user_name(name: &str) -> Result<String, String> {
+    if (1..=NAME_LEN_MAX).contains(&name.len()) {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("a name has 1 to {NAME_LEN_MAX} bytes"))
+    }
+}
+
 impl Role {
     /// All roles, each before those that it includes.
     pub const ALL: [Role; 4] = [Role::Admin, Role::Write, Role::Read, Role::Backup];

@@ -3,7 +3,7 @@
 use raft::Index;
 
 use super::{encode_record, record_type};
-use crate::codec::{DecodeError, Field, Name, Reader};
+use crate::codec::{Field, Name};
 
 encoded! {
     /// A snapshot record for a name that was granted a role, or whose user was removed. Its clients
@@ -28,20 +28,6 @@ encoded! {
         /// The prefix of the keys.
         pub prefix: &'a [u8],
     }
-}
-
-/// The encoding of a flag that takes no bytes, because the type of its record tells it.
-pub(super) struct InType;
-
-impl Field<'_, bool> for InType {
-    #[cfg(test)]
-    const TYPE_NAME: &'static str = "nothing";
-
-    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<bool, DecodeError> {
-        Ok(false)
-    }
-
-    fn write(_: &bool, _: &mut Vec<u8>) {}
 }
 
 impl SavedLimitedName<'_> {

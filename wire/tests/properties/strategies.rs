@@ -244,6 +244,7 @@ fn query() -> impl Strategy<Value = Query> {
         range,
         any::<u64>().prop_map(|scan| Query::ScanNext { scan }),
         events_read().prop_map(Query::Events),
+        (text(NAME_LEN_MAX), events_read()).prop_map(|(user, read)| Query::EventsBy { user, read }),
         (any::<u64>(), bytes(), index(), lease_id()).prop_flat_map(
             |(number, key, index, lease)| {
                 select(vec![
@@ -361,8 +362,10 @@ prop_compose! {
 fn events_page() -> impl Strategy<Value = EventsPage> {
     use ChangeKind::*;
     let records = (option::of(record()), option::of(record()));
-    let event = (index(), select(vec![Put, Append, Delete, Expire]), any::<(u64, u32)>(), records)
-        .prop_map(|(position, kind, (age_ms, kept_len), (previous, record))| KeyEvent {
+    let kind = select(vec![Put, Append, Delete, Expire]);
+    let event = (index(), kind, any::<(u64, u32)>(), records, option::of(text(NAME_LEN_MAX)))
+        .prop_map(|(position, kind, (age_ms, kept_len), (previous, record), user)| KeyEvent {
+            user: user.filter(|name| !name.is_empty()),
             position,
             wall_ms: !age_ms,
             age_ms,
@@ -818,6 +821,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command<'static>> {
         }),
         1 => (author(), write_id(), op())
             .prop_map(|(author, write_id, op)| Command::WriteBy { author, write_id, op }),
+        1 => (name(), name(), write_id(), op())
+            .prop_map(|(user, host, write_id, op)| Command::OpenWrite { user, host, write_id, op }),
         1 => announce().prop_map(Command::Announce),
         1 => token_hash().prop_map(|token| Command::AddAdmin { token }),
         1 => level().prop_map(Command::SetLevel),

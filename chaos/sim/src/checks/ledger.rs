@@ -555,6 +555,21 @@ impl Ledger {
             .map(|(author, ..)| author.user)
     }
 
+    /// Returns the user that the history must name for a change at `position`. If the key has gone
+    /// with the lease `ended`, that is the user who has revoked the lease, if any.
+    pub(crate) fn user_of_change(&self, position: Index, ended: Option<LeaseId>) -> Option<&str> {
+        let AppliedEntry { bytes, level, .. } = self.entries.get(place(position))?;
+        let (_, op) = write_in(bytes).filter(|_| 7 <= *level)?;
+        let user = match Command::decode(&bytes[ENTRY_HEADER_LEN..]).ok()? {
+            Command::WriteBy { author, .. } => author.user,
+            Command::OpenWrite { user, .. } => user,
+            Command::KeyedWrite { key, .. } => key.user,
+            _ => "",
+        };
+        let has_expired = ended.is_some_and(|lease| op != Op::Lease(LeaseOp::Revoke { lease }));
+        (!user.is_empty() && !has_expired).then_some(user)
+    }
+
     /// Returns the id of the write at `position`, if that entry is a client's write.
     pub(crate) fn identity_at(&self, position: Index) -> Option<SessionSeq> {
         let place = usize::try_from(position.0.checked_sub(1)?).expect("a short log");
@@ -582,6 +597,7 @@ pub(crate) fn write_in(entry: &[u8]) -> Option<(SessionSeq, Op<'_>)> {
     match Command::decode(&entry[ENTRY_HEADER_LEN..]).expect("what was applied is a command") {
         Command::Write { write_id, op }
         | Command::WriteBy { write_id, op, .. }
+        | Command::OpenWrite { write_id, op, .. }
         | Command::KeyedWrite { write_id, op, .. } => Some(((write_id.session, write_id.seq), op)),
         Command::Announce(_)
         | Command::SetLevel(_)

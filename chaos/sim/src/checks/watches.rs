@@ -55,6 +55,14 @@ pub(crate) fn check_page(
             "a watch must return every change once",
             "{call}: {event:?} instead of {next:?}"
         );
+        let lease = next.and_then(|(_, before, _)| before?.lease);
+        let ended = lease.filter(|_| event.kind == ChangeKind::Expire);
+        let user = ledger.user_of_change(event.position, ended);
+        must!(
+            event.user.as_deref() == user,
+            "a change must name its user",
+            "{call}: {event:?} is by {user:?}"
+        );
     }
     let missing = known.into_values().flatten().find(|(at, ..)| *at <= page.position);
     must!(

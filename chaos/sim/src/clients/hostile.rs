@@ -184,10 +184,11 @@ fn attack_history(world: &mut World, node: usize, rng: &mut Rng) {
                 previous_values: true,
                 ..EventsRead::default()
             };
+            let user = since.0.is_multiple_of(2).then(|| OTHERS.to_owned());
             attempt(
                 world,
                 node,
-                Some(Request::Read(Query::Events(events))),
+                Some(Request::Read(Query::events(events, user))),
                 None,
                 key_access,
                 None,

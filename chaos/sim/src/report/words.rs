@@ -79,6 +79,7 @@ impl fmt::Display for ShowRequest<'_> {
                     | Command::Clock(_)
                     | Command::TrimHistory { .. }
                     | Command::WriteBy { .. }
+                    | Command::OpenWrite { .. }
                     | Command::EndCaches { .. }
                     | Command::AddAdmin { .. },
                 )
@@ -272,6 +273,9 @@ impl fmt::Display for ShowQuery<'_> {
                     write!(f, " after {since}")?;
                 }
                 Ok(())
+            }
+            Query::EventsBy { user, read } => {
+                write!(f, "history from {} --user {user}", shown(&read.from))
             }
             Query::Leases { after } => write!(f, "leases after {after}"),
             Query::WaitLock { name, token, .. } => {

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use clerk::internal::requests;
 use clerk::{ClerkError, EventsRead, Index, KeyEvent, KeyRecord, RangeRead};
 use cli::escape;
@@ -22,17 +22,24 @@ use crate::output::{self, document, json};
 /// The maximum number of rows that are buffered for a table. A longer table is printed in parts,
 /// since all its rows must be known to align it.
 const TABLE_ROWS_MAX: usize = 10_000;
-/// The approximate width of all columns of the table other than the key and the value.
+/// The approximate width of all columns of the table other than the user, the key and the value.
 const FIXED_COLUMNS_WIDTH: usize = 62;
+/// The heading of the table's column of users, which is left out if no change has one.
+const USER: &str = "USER";
+/// The number of columns in front of that of the users.
+const USER_COLUMN: usize = 3;
 
 #[derive(Args, Debug)]
-#[group(required = true, multiple = false)]
+#[command(group(ArgGroup::new("which").required(true).args(["key", "prefix"])))]
 pub(crate) struct HistoryArgs {
     /// Any bytes, at most 64 KiB.
     key: Option<OsString>,
     /// Print the changes of all keys with this prefix. Exits 1 if there are none.
     #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
     prefix: Option<OsString>,
+    /// Print only the changes that this user has made, even if it was removed since.
+    #[arg(long, value_name = "NAME", value_parser = wire::parse_user_name)]
+    user: Option<String>,
 }
 
 pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure> {
@@ -43,26 +50,39 @@ pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure
         false => RangeRead::key(stored_key(settings, &name)?),
     };
     let out = &mut io::BufWriter::new(io::stdout().lock());
-    let mut printer =
-        Printer { out, mode: settings.mode, is_prefix, first: None, table: Vec::new() };
-    let oldest = print(keys, &mut printer, settings);
+    let mut printer = Printer {
+        out,
+        mode: settings.mode,
+        is_prefix,
+        first: None,
+        table: Vec::new(),
+        user_width: 0,
+    };
+    let oldest = print(keys, args.user.as_deref(), &mut printer, settings);
     printer.flush()?;
     let Index(oldest) = oldest?;
-    if is_prefix && oldest > 0 || printer.first.is_some_and(|first| first.0 < oldest) {
+    if (is_prefix || args.user.is_some()) && oldest > 0
+        || printer.first.is_some_and(|first| first.0 < oldest)
+    {
         let advice = if is_prefix { "; try a longer prefix or a single key" } else { "" };
         output::warn(settings.mode, &format!("complete only after position {oldest}{advice}"));
     }
     if printer.first.is_some() {
         return Ok(());
     }
-    let what = if is_prefix { "no changes" } else { "no such key" };
+    let what = match &args.user {
+        Some(user) => format!("no changes by {}", escape(user.as_bytes())),
+        None if is_prefix => "no changes".to_owned(),
+        None => "no such key".to_owned(),
+    };
     Err(Failure::No(format!("{what} since position {oldest}: {}", escape(name.as_bytes()))))
 }
 
-/// Prints the changes of these keys up to the present. Returns the log position after which the
-/// printed changes are complete.
+/// Prints the changes of these keys up to the present, or only those of `user`. Returns the log
+/// position after which the printed changes are complete.
 fn print(
     keys: RangeRead,
+    user: Option<&str>,
     printer: &mut Printer<'_>,
     settings: &Settings,
 ) -> Result<Index, Failure> {
@@ -73,10 +93,10 @@ fn print(
     let mut end = None;
     loop {
         // Only the first change of a key has replaced a value that no other row shows.
-        let shows_start = !printer.is_prefix && printer.first.is_none();
+        let shows_start = !printer.is_prefix && user.is_none() && printer.first.is_none();
         read.previous_values = shows_start;
         read.brief = !shows_start;
-        let page = match ask(requests::events(read.clone()), settings) {
+        let page = match ask(requests::events_by(read.clone(), user.map(str::to_owned)), settings) {
             Ok(page) => page,
             // Frequently written keys can lose their oldest changes during the read. Continue with
             // the oldest change that is left.
@@ -125,22 +145,24 @@ struct Row {
     key: Vec<u8>,
     version: u64,
     value: Option<Vec<u8>>,
+    user: Option<String>,
 }
 
 impl Row {
     fn exists(position: Index, KeyRecord { key, version, value, .. }: KeyRecord) -> Row {
         let wall_ms = None;
         let age_ms = None;
-        Row { position, wall_ms, age_ms, event: "exists", key, version, value: Some(value) }
+        let value = Some(value);
+        Row { position, wall_ms, age_ms, event: "exists", key, version, value, user: None }
     }
 
     fn change(event: KeyEvent) -> Row {
         let wall_ms = Some(event.wall_ms);
         let age_ms = Some(event.age_ms);
         let exists = event.record.is_some();
-        let Change { position, kind, key, version, value } = event.into();
+        let Change { position, kind, key, version, value, user } = event.into();
         let value = exists.then_some(value);
-        Row { position, wall_ms, age_ms, event: kind.name(), key, version, value }
+        Row { position, wall_ms, age_ms, event: kind.name(), key, version, value, user }
     }
 
     /// Formats the time of the change so that `--at` accepts it: local in a table, and otherwise in
@@ -161,6 +183,8 @@ struct Printer<'a> {
     /// The log position of the first change that is printed.
     first: Option<Index>,
     table: Vec<Vec<String>>,
+    /// The width of the table's column of users, or 0 as long as no change has had one.
+    user_width: usize,
 }
 
 impl Printer<'_> {
@@ -169,7 +193,10 @@ impl Printer<'_> {
         if matches!(self.mode, Mode::Json | Mode::Jsonl) {
             let event = json::Event::new(row.event, row.position).dated(row.age_ms, row.wall_ms);
             let pair = json::Pair::new(&row.key, row.value.as_deref());
-            return document(&mut self.out, &event.of_key(pair, row.version));
+            return document(
+                &mut self.out,
+                &event.of_key(pair, row.version).by(row.user.as_deref()),
+            );
         }
         let position = row.position.0.to_string();
         let version = row.version.to_string();
@@ -177,25 +204,40 @@ impl Printer<'_> {
         let age = row.age_ms.map_or("-".into(), output::rough_time);
         let event = row.event.to_owned();
         let key = self.is_prefix.then(|| self.mode.escape(&row.key));
+        let user = row.user.as_ref().map(|user| self.mode.escape(user.as_bytes()));
         let value = row.value.as_deref().unwrap_or_default();
         if self.mode != Mode::Table {
             let mut cells = vec![position, age, event, version, self.mode.escape(value), time];
-            cells.extend(key);
+            cells.extend(key.into_iter().chain(user));
             return writeln!(self.out, "{}", cells.join("\t"));
         }
-        let other_columns = FIXED_COLUMNS_WIDTH + key.as_ref().map_or(0, String::len);
+        if let Some(user) = &user {
+            self.user_width = self.user_width.max(user.len().max(USER.len()) + 2);
+        }
+        let other_columns =
+            FIXED_COLUMNS_WIDTH + self.user_width + key.as_ref().map_or(0, String::len);
+        let user = user.unwrap_or("-".into());
         let value = output::cut(value, output::line_width().saturating_sub(other_columns));
         self.table.push(
-            [position, time, age, event].into_iter().chain(key).chain([version, value]).collect(),
+            [position, time, age, user, event]
+                .into_iter()
+                .chain(key)
+                .chain([version, value])
+                .collect(),
         );
         if self.table.len() < TABLE_ROWS_MAX { Ok(()) } else { self.flush() }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         if !self.table.is_empty() {
-            let names = ["POSITION", "TIME", "AGE", "EVENT", "KEY", "VERSION", "VALUE"].into_iter();
-            let names = names.filter(|name| self.is_prefix || *name != "KEY");
+            let names = ["POSITION", "TIME", "AGE", USER, "EVENT", "KEY", "VERSION", "VALUE"];
+            let names = names.into_iter().filter(|name| self.is_prefix || *name != "KEY");
             self.table.insert(0, names.map(String::from).collect());
+            if self.user_width == 0 {
+                for row in &mut self.table {
+                    row.remove(USER_COLUMN);
+                }
+            }
             write!(self.out, "{}", cli::table(&std::mem::take(&mut self.table)))?;
         }
         self.out.flush()

@@ -3,13 +3,14 @@
 mod table; // a difference as people read it
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
 use clap::Args;
 use clerk::{At, Index, KeyRecord, RangeRead};
-use documents::text_or_base64;
+use documents::{Authors, text_or_base64};
 use serde::Serialize;
 
 use self::table::Table;
@@ -120,6 +121,11 @@ impl<'a> Differences<'a> {
         Sides { before: self.before.position, after: self.after.position }
     }
 
+    /// Reads all remaining differences.
+    pub(super) fn into_vec(mut self) -> Result<Vec<Difference>, Failure> {
+        std::iter::from_fn(|| self.next().transpose()).collect()
+    }
+
     pub(super) fn next(&mut self) -> Result<Option<Difference>, Failure> {
         loop {
             // Merge the two sorted lists: take the smaller key, or both if they are equal.
@@ -176,28 +182,36 @@ struct Line<'a> {
     previous_lease_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
+    #[serde(flatten)]
+    authors: Option<&'a Authors>,
 }
+
+/// Who has changed each of some keys.
+pub(crate) type AuthorsByKey = BTreeMap<Vec<u8>, Authors>;
 
 /// Prints differences in any output mode.
 pub(crate) struct Printer {
     mode: Mode,
     table: Table,
+    /// The authors to name with the keys.
+    pub(crate) authors: AuthorsByKey,
 }
 
 impl Printer {
     pub(crate) fn new(mode: Mode) -> Printer {
-        Printer { mode, table: Table::full() }
+        Printer { mode, table: Table::full(), authors: AuthorsByKey::new() }
     }
 
     /// Creates a printer for a preview, which shows only the first differences of each key.
     pub(crate) fn brief() -> Printer {
-        Printer { mode: Mode::Table, table: Table::preview() }
+        Printer { mode: Mode::Table, table: Table::preview(), authors: AuthorsByKey::new() }
     }
 
     pub(crate) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
         let change = difference.name();
         let key = difference.key();
         let values = difference.values();
+        let authors = self.authors.get(key).filter(|authors| authors.is_known());
         match self.mode {
             Mode::Json | Mode::Jsonl => {
                 let (previous, previous_b64) = values.before.map_or((None, None), text_or_base64);
@@ -213,15 +227,20 @@ impl Printer {
                     lease_id: lease.map(|id| id.to_string()),
                     previous_lease_id: previous_lease.map(|id| id.to_string()),
                     ttl_ms: difference.new_ttl_ms(),
+                    authors,
                 };
                 document(out, &line)
             }
             Mode::Plain | Mode::Raw => {
                 let before = self.mode.escape(values.before.unwrap_or_default());
                 let after = self.mode.escape(values.after.unwrap_or_default());
-                writeln!(out, "{change}\t{}\t{before}\t{after}", self.mode.escape(key))
+                write!(out, "{change}\t{}\t{before}\t{after}", self.mode.escape(key))?;
+                if let Some(authors) = authors {
+                    write!(out, "\t{}", self.mode.escape(authors.to_string().as_bytes()))?;
+                }
+                writeln!(out)
             }
-            Mode::Table => self.table.write(out, difference),
+            Mode::Table => self.table.write(out, difference, authors),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! the history. Each write checks that its key is still as the plan has seen it.
 
 mod archive; // reads a span from an archive
+mod events; // reads who has changed which keys
 mod plan_file; // the steps that are left, for `--continue`
 mod span; // what a span has changed, and nobody since
 
@@ -23,7 +24,7 @@ use serde::Serialize;
 use self::archive::ArchiveArgs;
 use self::plan_file::{PlanFile, SavedPlan};
 use self::span::Undo;
-use super::diff::{Difference, Differences, Sides};
+use super::diff::{AuthorsByKey, Difference, Differences, Sides};
 use super::undo::{Gap, except_option};
 use crate::command_line::settings::{Settings, clerk, command_line};
 use crate::command_line::{parse_at, parse_ttl};
@@ -157,19 +158,22 @@ fn plan(keys: RangeRead, args: &RevertArgs, settings: &Settings) -> Result<Plan,
     let target = args.target.unwrap_or_default();
     let Some(until) = args.until else {
         // A revert leads from the present to the past, so the past is the state after it.
-        let mut all = Differences::open(keys, Sides { before: At::Now, after: target }, settings)?;
+        let at = Sides { before: At::Now, after: target };
+        let all = Differences::open(keys.clone(), at, settings)?;
         let positions = all.positions();
-        let differences = std::iter::from_fn(|| all.next().transpose());
-        let (steps, expired) = make_steps(differences, &positions, args, settings)?;
+        let differences = all.into_vec()?;
+        let authors =
+            events::authors(&differences, &keys, positions.after, positions.before, settings)?;
+        let (steps, expired) = make_steps(differences, authors, &positions, args, settings)?;
         let source = format!("--to {}", positions.after.0);
         return Ok(Plan { steps, expired, left_alone: 0, seen: positions.before, source });
     };
     let span = Sides { before: target, after: until };
-    let Undo { positions, end, differences, left_alone } =
+    let Undo { positions, end, differences, authors, left_alone } =
         Undo::find(&keys, &span, &args.except, &args.archive, settings)?;
     let summary = format!("the span: after position {}, up to {}", positions.after.0, end.0);
     output::summary(&mut io::stderr(), settings.mode, &summary)?;
-    let (steps, expired) = make_steps(differences.into_iter().map(Ok), &positions, args, settings)?;
+    let (steps, expired) = make_steps(differences, authors, &positions, args, settings)?;
     let reasons = left_alone.iter().map(|(key, why)| (escape(key), *why));
     args.consent.name_all("left alone", &Vec::from_iter(reasons), settings.mode);
     let options = except_option(&args.except) + &args.archive.words();
@@ -180,16 +184,16 @@ fn plan(keys: RangeRead, args: &RevertArgs, settings: &Settings) -> Result<Plan,
 /// Computes the steps of a revert, and prints a preview. Also returns the number of keys that are
 /// left out because their lease has ended, and no time is known to be left.
 fn make_steps(
-    differences: impl Iterator<Item = Result<Difference, Failure>>,
+    differences: Vec<Difference>,
+    authors: AuthorsByKey,
     positions: &Sides<Index>,
     args: &RevertArgs,
     settings: &Settings,
 ) -> Result<(Vec<Step>, usize), Failure> {
-    let mut planner = Planner::new(positions.before, args.consent, settings);
+    let mut planner = Planner::new(positions.before, args.consent, settings).naming(authors);
     let mut left_out = Vec::new();
     let mut leases = LiveLeases::new(settings);
     for difference in differences {
-        let difference = difference?;
         let mut leave_out = |why| left_out.push((escape(difference.key()), why));
         let replacement = match leases.choose(&difference, args.ttl)? {
             Choice::Same => None,

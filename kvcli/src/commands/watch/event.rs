@@ -18,6 +18,8 @@ pub(super) struct Key<'a> {
     /// The new value or the appended bytes. It is `None` after a delete or expiry, and with
     /// `--keys-only`.
     pub(super) value: Option<&'a [u8]>,
+    /// The user who has made the change, if it has one.
+    pub(super) user: Option<&'a str>,
 }
 
 impl<'a> Event<'a> {
@@ -34,7 +36,8 @@ impl<'a> Event<'a> {
 
     pub(super) fn exists(item: &'a KeyRecord, keys_only: bool) -> Event<'a> {
         let KeyRecord { key, value, version, modified, .. } = item;
-        let key = Key { name: key, version: *version, value: (!keys_only).then_some(value) };
+        let value = (!keys_only).then_some(value.as_slice());
+        let key = Key { name: key, version: *version, value, user: None };
         Event { name: "exists", position: *modified, key: Some(key) }
     }
 
@@ -42,10 +45,11 @@ impl<'a> Event<'a> {
         let name = change.kind.name();
         let has_value = matches!(change.kind, ChangeKind::Put | ChangeKind::Append);
         let value = (has_value && !keys_only).then_some(change.value.as_slice());
+        let user = change.user.as_deref();
         Event {
             name,
             position: change.position,
-            key: Some(Key { name: &change.key, version: change.version, value }),
+            key: Some(Key { name: &change.key, version: change.version, value, user }),
         }
     }
 }

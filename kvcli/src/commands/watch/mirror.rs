@@ -299,6 +299,7 @@ mod tests {
             key: key.as_bytes().to_vec(),
             version: 2,
             value: value.into(),
+            user: None,
         }
     }
 

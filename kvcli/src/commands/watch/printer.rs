@@ -60,14 +60,15 @@ impl Printer {
                     &mut out,
                     &match key {
                         Some(key) => {
-                            document.of_key(json::Pair::new(key.name, key.value), key.version)
+                            let pair = json::Pair::new(key.name, key.value);
+                            document.of_key(pair, key.version).by(key.user)
                         }
                         None => document,
                     },
                 )?;
             }
             (_, None) => writeln!(out, "{}", event.name)?,
-            (Mode::Table, Some(Key { name, version, value })) => {
+            (Mode::Table, Some(Key { name, version, value, .. })) => {
                 let key = escape(name);
                 let value = value.map(escape).unwrap_or_default();
                 self.key_width = self.key_width.max(cli::width(&key)).min(KEY_WIDTH_MAX);
@@ -110,7 +111,7 @@ mod tests {
     fn lines(mode: Mode) -> String {
         let mut printer = Printer::new(mode);
         let position = Index(7);
-        let key = |name, value| Some(Key { name, version: 3, value });
+        let key = |name, value| Some(Key { name, version: 3, value, user: None });
         let events = [
             Event::state(position),
             Event { name: "exists", position, key: key(b"a\tb", Some(b"1\n")) },

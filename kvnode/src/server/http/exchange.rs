@@ -318,12 +318,14 @@ impl Exchange {
             (HttpRequestKind::Lines(list), _)
                 if let Some((position, rest)) = list.write(reply, &mut body) =>
             {
-                let age_ms = match (&list.query, reply) {
-                    (Query::Range { view: true, .. }, Reply::Range(page)) => page.age_ms,
-                    _ => None,
+                let extra = match (&list.query, reply) {
+                    (Query::Range { view: true, .. }, Reply::Range(page)) => {
+                        page.age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"))
+                    }
+                    (_, Reply::Events(page)) => format!("\r\nKvraft-Oldest: {}", page.oldest.0),
+                    _ => String::new(),
                 };
-                let age = age_ms.map_or(String::new(), |ms| format!("\r\n{AGE}: {ms}"));
-                let fields = fields(&format!("{JSON_LINES}{age}"), position);
+                let fields = fields(&format!("{JSON_LINES}{extra}"), position);
                 self.list(Page { fields, lines: body }, rest, out);
                 return Form::CompactJson;
             }
@@ -653,6 +655,7 @@ mod tests {
             kept_len: 0,
             previous: Some(KeyRecord::default()),
             record: None,
+            user: None,
         };
         // More changes at position 9 are to come, so it has no id yet.
         let events = [5, 5, 6, 9].map(event).into();

@@ -199,8 +199,8 @@ async function keyView({ key = "", at }) {
     URL.revokeObjectURL(href);
   }
   const row = change => [link(change.position, "key", { key, at: change.position }),
-    duration(change.age_ms), change.event, change.version, preview(change)];
-  const titles = ["Position", "Age", "Event", "Version", "Value"];
+    duration(change.age_ms), change.event, change.version, preview(change), change.user ?? "–"];
+  const titles = ["Position", "Age", "Event", "Version", "Value", "User"];
   const changes = await lines("/history", { key, cut: PREVIEW_LEN }).then(found =>
     table(titles, each(found.reverse(), row), "The history has no change of this key."), failure);
   const present = line ? record(line, download) : [note("There is no such key.")];

@@ -67,7 +67,8 @@ pub(crate) fn caller(user: Option<&User>, enforced: bool, out: &mut Vec<u8>) {
 fn event_of<'a>(change: &'a Change, cut: usize, out: &mut Vec<u8>) -> Event<'a> {
     let has_value = matches!(change.kind, ChangeKind::Put | ChangeKind::Append);
     let pair = reserve_pair(&change.key, has_value.then_some(&change.value), cut, out);
-    Event::new(change.kind.name(), change.position).of_key(pair, change.version)
+    let event = Event::new(change.kind.name(), change.position);
+    event.of_key(pair, change.version).by(change.user.as_deref())
 }
 
 /// Returns a key with at most `cut` bytes of its value. For a large value, it reserves the exact

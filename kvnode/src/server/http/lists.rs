@@ -1,4 +1,4 @@
-//! Lists that may take several replies: keys, a key's history, leases and locks.
+//! Lists that may take several replies: keys, their history, leases and locks.
 //! Each reply of the node becomes JSON lines, and tells what to ask next.
 
 use raft::Index;
@@ -12,7 +12,7 @@ pub(crate) struct List {
     pub(crate) query: Query,
     /// The length in bytes to which values are truncated.
     cut: usize,
-    /// The log position at which the listing of a key's changes stops: that of the store's latest
+    /// The log position at which a listing of changes stops: that of the store's latest
     /// change when the first page was read.
     end: Option<Index>,
 }
@@ -39,7 +39,7 @@ impl List {
                 }
                 (page.position, page.scan.map(|scan| Query::ScanNext { scan }))
             }
-            (Query::Events(read), Reply::Events(page)) => {
+            (query, Reply::Events(page)) if let Some((read, user)) = query.as_events() => {
                 let mut read = read.clone().later_page(page);
                 let end = *end.get_or_insert(page.revision);
                 for event in &page.events {
@@ -52,7 +52,7 @@ impl List {
                     lines::event(event, cut, out);
                     read.brief = true;
                 }
-                (end, (page.position < end).then_some(Query::Events(read)))
+                (end, (page.position < end).then(|| Query::events(read, user.map(str::to_owned))))
             }
             (_, Reply::Leases { position, last, leases, holders, time_ms }) => {
                 for (lease, holder) in leases.iter().zip(holders) {

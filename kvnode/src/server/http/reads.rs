@@ -29,14 +29,26 @@ pub(super) fn list(query: &str) -> Result<Task, Response<'static>> {
     lines(Query::Range { stale, view, read }, cut)
 }
 
-/// Handles `GET /history?key=KEY`, which lists the changes of a key.
+/// Handles `GET /history?key=KEY` and `GET /history?prefix=P`, which list the changes of a key or a
+/// prefix.
 pub(super) fn history(query: &str) -> Result<Task, Response<'static>> {
-    let [key, cut] = parameters(query, ["key", "cut"])?;
-    let key =
-        key.filter(|key| !key.is_empty()).ok_or_else(|| bad("name a key: /history?key=KEY"))?;
-    let RangeRead { from, to, .. } = RangeRead::key(key);
-    let read = EventsRead { from, to, previous_values: true, ..EventsRead::default() };
-    lines(Query::Events(read), cut)
+    let [key, prefix, user, cut] = parameters(query, ["key", "prefix", "user", "cut"])?;
+    let shows_start = key.is_some() && user.is_none();
+    let RangeRead { from, to, .. } = match (key, prefix) {
+        (Some(key), None) if !key.is_empty() => RangeRead::key(key),
+        (None, Some(prefix)) => RangeRead::prefix(prefix),
+        _ => return Err(bad("name a key or a prefix: /history?key=KEY, or /history?prefix=P")),
+    };
+    let user = user.map(|user| user_name(&user)).transpose()?;
+    let brief = !shows_start;
+    let read =
+        EventsRead { from, to, previous_values: shows_start, brief, ..EventsRead::default() };
+    lines(Query::events(read, user), cut)
+}
+
+fn user_name(name: &[u8]) -> Result<String, Response<'static>> {
+    let name = str::from_utf8(name).map_err(|_| bad("user: a name is UTF-8"))?;
+    wire::parse_user_name(name).map_err(|why| bad(&format!("user: {why}")))
 }
 
 /// Handles `GET /leases`, which lists all leases, and `GET /leases?id=ID`, which lists the keys of

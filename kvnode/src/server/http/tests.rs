@@ -527,6 +527,9 @@ fn reads_of_past_positions_and_of_key_history_span_several_pages() {
         (format!("/kv/?at={then}&limit=2"), "wx"),
         ("/kv/?from=b".into(), "zy"),
         ("/history?key=b".into(), "xz"),
+        ("/history?prefix=".into(), "wxyz"),
+        ("/history?prefix=c".into(), "y"),
+        ("/history?prefix=&user=nobody".into(), ""),
     ] {
         let text = get(&format!("{target}&cut=1"));
         let values: String = text
@@ -542,6 +545,11 @@ fn reads_of_past_positions_and_of_key_history_span_several_pages() {
         ("/kv/b?at=soon", " 400 "),
         ("/kv/d?at=now", " 404 "),
         ("/history", " 400 "),
+        ("/history?key=b&prefix=b", " 400 "),
+        ("/history?prefix=b", "Kvraft-Oldest: 0"),
+        ("/history?prefix=b&user=nobody", " 200 "),
+        ("/history?prefix=b&user=", "a name has 1 to 64 bytes"),
+        ("/history?prefix=b&user=%ff", "a name is UTF-8"),
         ("/leases?id=1", " 404 "),
     ] {
         assert!(get(target).contains(expected), "{target}");

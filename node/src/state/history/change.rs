@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use crc32c::crc32c;
 use raft::Index;
 use wire::ChangeKind;
-use wire::snapshot::Dated;
+use wire::snapshot::{Dated, UserNumber};
 
 use crate::state::hash::mix;
 use crate::state::map::key::Key;
@@ -66,6 +66,8 @@ pub(crate) struct Change {
     pub(super) old: Option<Slot<Box<[u8]>>>,
     /// The time that the lease of the replaced record had left. It is kept from level 7 on.
     pub(crate) left: TimeLeft,
+    /// The user who has made the change, in the history's `UserNames`. It is kept from level 7 on.
+    pub(crate) user: Option<UserNumber>,
 }
 
 impl Change {
@@ -89,6 +91,7 @@ impl Change {
             kept_len: u32::try_from(kept.len()).expect("at most VALUE_LEN_MAX"),
             old: old.map(|old| old.with(replaced.into())),
             left: TimeLeft::default(),
+            user: None,
         }
     }
 
@@ -131,6 +134,7 @@ impl Change {
         [key, self.offset, self.at.position.0, self.at.wall_ms ^ self.time_ms.rotate_left(32)]
             .into_iter()
             .chain(self.left.ms())
+            .chain(self.user.map(|user| u64::from(user.0.get()) << 48))
             .fold(old, |digest, part| mix(digest ^ part))
     }
 }

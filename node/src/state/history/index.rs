@@ -13,6 +13,7 @@ use wire::ChangeKind;
 
 use super::change::{Change, Stamp};
 use super::queue::pop_and_shrink;
+use super::user_names::UserNames;
 use crate::max_tree::MaxTree;
 use crate::state::map::key::{Key, KeyRange};
 
@@ -32,6 +33,8 @@ pub(super) struct KeyIndex {
     pub(super) count: u64,
     /// The sum of the digests of all changes.
     pub(super) digest: u64,
+    /// The names of the users of all changes.
+    pub(super) users: UserNames,
 }
 
 /// The changes of each key, the oldest first. The hashes are seeded at random, since clients choose
@@ -59,6 +62,9 @@ impl KeyIndex {
     pub(super) fn add(&mut self, change: &Rc<Change>) {
         self.count += 1;
         self.digest = self.digest.wrapping_add(change.digest());
+        if let Some(user) = change.user {
+            self.users.hold(user);
+        }
         match change.kind {
             _ if change.old.is_none() => {}
             ChangeKind::Put => self.puts.push(change),
@@ -74,6 +80,9 @@ impl KeyIndex {
     pub(super) fn remove(&mut self, change: Rc<Change>) {
         self.count -= 1;
         self.digest = self.digest.wrapping_sub(change.digest());
+        if let Some(user) = change.user {
+            self.users.release(user);
+        }
         match change.kind {
             _ if change.old.is_none() => {}
             ChangeKind::Put => self.puts.pop(&change),

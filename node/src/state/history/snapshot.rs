@@ -1,11 +1,13 @@
 //! Writes the key history to a snapshot, and restores it. Changes are never modified, so a snapshot
 //! shares them with the live history.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use wire::ImportedRevisions;
 use wire::snapshot::{
-    SavedBranch, SavedChange, SavedClocks, SavedHistory, SavedOldValue, SavedRetention,
+    ChangeExtras, SavedBranch, SavedChange, SavedClocks, SavedHistory, SavedOldValue,
+    SavedRetention, SavedUserName, UserNumber,
 };
 
 use super::History;
@@ -23,6 +25,7 @@ pub(crate) struct HistoryEncoder {
     clocks: Option<SavedClocks>,
     imported: Option<ImportedRevisions>,
     retention: Option<SavedRetention>,
+    users: VecDeque<(UserNumber, Rc<str>)>,
     current: Queue,
     /// A stack of the branches that remain to be encoded, each with its depth.
     branches: Vec<(u16, Rc<Branch>)>,
@@ -48,6 +51,7 @@ impl HistoryEncoder {
         }
         HistoryEncoder {
             retention: Some(history.retention),
+            users: history.index.users.list().collect(),
             branches: vec![(0, Rc::new(history.older.clone()))],
             recent: history.recent.clone(),
             changes_digest: history.index.digest,
@@ -78,10 +82,13 @@ impl HistoryEncoder {
         while self.current.bytes() + self.recent.bytes() > 0 || !self.branches.is_empty() {
             if end <= out.len() {
                 return false;
+            } else if let Some((number, name)) = self.users.pop_front() {
+                SavedUserName { number, name: &name }.encode(out);
             } else if let Some(change) = self.current.pop() {
                 self.is_corrupt |= !change.is_intact();
                 self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
-                to_saved(&change).encode(change.left.ms(), out);
+                let extras = ChangeExtras { user: change.user, left_ms: change.left.ms() };
+                to_saved(&change).encode(extras, out);
             } else if let Some((depth, branch)) = self.branches.pop() {
                 let Branch { prefix, is_key, lost, changes, children, .. } =
                     Rc::unwrap_or_clone(branch);
@@ -122,6 +129,10 @@ impl History {
         self.is_replicated() && self.bytes() == 0
     }
 
+    pub(crate) fn restore_user(&mut self, saved: SavedUserName<'_>) -> bool {
+        self.is_replicated() && self.index.users.restore(saved)
+    }
+
     pub(crate) fn restore_branch(&mut self, saved: &SavedBranch<'_>) -> bool {
         let branch = Branch::new(saved.prefix, saved.is_key, saved.lost);
         if let Some(depth) = saved.depth.checked_sub(1) {
@@ -132,7 +143,11 @@ impl History {
         is_root
     }
 
-    pub(crate) fn restore_change(&mut self, left_ms: Option<u64>, saved: &SavedChange<'_>) -> bool {
+    pub(crate) fn restore_change(&mut self, extras: ChangeExtras, saved: &SavedChange<'_>) -> bool {
+        let ChangeExtras { user, left_ms } = extras;
+        if user.is_some_and(|user| self.index.users.name(user).is_none()) {
+            return false;
+        }
         let SavedChange { offset, at, time_ms, kind, kept_len, key, old } = *saved;
         let old =
             old.map(|SavedOldValue { value, checksum, version, modified, generation, lease }| {
@@ -140,7 +155,7 @@ impl History {
             });
         let key = key.into();
         let left = TimeLeft::new(left_ms);
-        let change = Rc::new(Change { offset, at, time_ms, kind, key, kept_len, old, left });
+        let change = Rc::new(Change { offset, at, time_ms, kind, key, kept_len, old, left, user });
         let is_valid = self.is_replicated() && change.is_intact();
         self.index.add(&change);
         if offset <= self.retention.older_offset {

@@ -1,6 +1,8 @@
 //! Tests of the key history, which apply log entries to a state. The simulator compares random
 //! reads and transactions with a model.
 
+mod users; // who has made a change
+
 use raft::{EntryHeader, EntryKind, Term};
 use wire::limits::ENDED_PER_ENTRY_MAX;
 use wire::{
@@ -128,7 +130,7 @@ impl Log {
         mut allowance: Allowance,
     ) -> Result<(Index, Vec<wire::Change>), Gone> {
         let read = EventsRead::watch(RangeRead::default(), since, 0);
-        let page = self.state.keyspace.events(&read, self.now(), &mut allowance)?;
+        let page = self.state.keyspace.events(&read, None, self.now(), &mut allowance)?;
         Ok((page.position, page.events.into_iter().map(Into::into).collect()))
     }
 
@@ -368,7 +370,8 @@ fn a_watch_of_a_quiet_prefix_does_not_scan_the_changes_of_other_keys() {
         log.write(op);
     }
     let read = EventsRead::watch(RangeRead::prefix("quiet/"), since, 0);
-    let page = log.state.keyspace.events(&read, log.now(), &mut Allowance { steps: 100, ..PLENTY });
+    let page =
+        log.state.keyspace.events(&read, None, log.now(), &mut Allowance { steps: 100, ..PLENTY });
     let kinds = page.unwrap().events.iter().map(|event| event.kind).collect_vec();
     assert_eq!(kinds, [ChangeKind::Delete, ChangeKind::Append, ChangeKind::Put]);
 }
@@ -378,7 +381,8 @@ fn a_watch_of_one_key_does_not_scan_all_changes_of_a_large_delete() {
     let mut log = Log::new(64 << 20);
     let read = EventsRead::watch(RangeRead::key("k01000"), log.fill("k", 2_000), 0);
     let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
-    let page = log.state.keyspace.events(&read, log.now(), &mut Allowance { steps: 100, ..PLENTY });
+    let page =
+        log.state.keyspace.events(&read, None, log.now(), &mut Allowance { steps: 100, ..PLENTY });
     assert_eq!(page.map(|page| (page.position, page.events.len())), Ok((deleted, 1)));
 }
 
@@ -582,7 +586,7 @@ fn all_keys_of_a_lease_are_deleted_at_one_position_whose_events_span_several_pag
             let page = log
                 .state
                 .keyspace
-                .events(&read, log.now(), &mut Allowance { bytes: 999, ..PLENTY })
+                .events(&read, None, log.now(), &mut Allowance { bytes: 999, ..PLENTY })
                 .unwrap();
             assert!(page.events.len() < 10);
             keys.extend(page.events.iter().map(|event| event.key().to_vec()));
@@ -916,7 +920,7 @@ fn a_watch_that_is_far_behind_does_not_miss_an_imported_key() {
     let since = log.import("imported").prev();
     log.fill("k", 2 * FEW_CHANGES);
     let read = EventsRead::watch(RangeRead::key("imported"), since, 0);
-    let page = log.state.keyspace.events(&read, log.now(), &mut { PLENTY }).unwrap();
+    let page = log.state.keyspace.events(&read, None, log.now(), &mut { PLENTY }).unwrap();
     assert_eq!(page.events.len(), 1);
 }
 

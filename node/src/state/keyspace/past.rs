@@ -328,14 +328,17 @@ impl Keyspace {
 
     fn records_len(&self, change: &Change) -> usize {
         let slots = change.old().into_iter().chain(self.after(change));
-        slots.map(|slot| KeyRecord::OVERHEAD + change.key.len() + slot.value.len()).sum()
+        let lens = slots.map(|slot| KeyRecord::OVERHEAD + change.key.len() + slot.value.len());
+        lens.chain(self.history.user_of(change).map(str::len)).sum()
     }
 
     /// Returns a page of changes with their records, or `Gone` if some have been dropped. `now` has
-    /// the last applied entry and the present time.
+    /// the last applied entry and the present time. With a `user`, the changes of others are left
+    /// out, but they still spend the allowance, so the page may be empty.
     pub(crate) fn events(
         &self,
         read: &EventsRead,
+        user: Option<&str>,
         now: Dated,
         allowance: &mut Allowance,
     ) -> Result<EventsPage, Gone> {
@@ -362,8 +365,11 @@ impl Keyspace {
             EventsPage { position: now.position, revision, oldest, ..EventsPage::default() };
         let mut last = None::<&Change>;
         let mut len = 0;
+        let number = user.and_then(|name| self.history.user_number(name));
+        let is_by_user =
+            |change: &Change| user.is_none() || number.is_some() && change.user == number;
         for change in changes {
-            let is_wanted = range.contains(&change.key);
+            let is_wanted = is_by_user(change) && range.contains(&change.key);
             let is_too_long = read.bytes_max.filter(|_| is_wanted).is_some_and(|bytes_max| {
                 len += self.records_len(change);
                 len > bytes_max as usize
@@ -413,6 +419,7 @@ impl Keyspace {
             kept_len,
             previous,
             record,
+            user: self.history.user_of(change).map(str::to_owned),
         }
     }
 }

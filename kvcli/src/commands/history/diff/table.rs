@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::styling::AnsiColor;
 use clerk::KeyRecord;
+use documents::Authors;
 
 use super::{Difference, planned_ttl_ms};
 use crate::output;
@@ -54,9 +55,18 @@ impl Table {
         }
     }
 
-    pub(super) fn write(&self, out: &mut impl Write, difference: &Difference) -> io::Result<()> {
+    /// Prints a difference. Its `authors` are named in its first row.
+    pub(super) fn write(
+        &self,
+        out: &mut impl Write,
+        difference: &Difference,
+        authors: Option<&Authors>,
+    ) -> io::Result<()> {
         let key = visible(difference.key());
-        let heading = |sign, record| format!("{sign} {key}{}", lease_note(record));
+        let mut note = authors.map(|it| format!(" ({})", visible(it.to_string().as_bytes())));
+        let mut heading = |sign, record| {
+            format!("{sign} {key}{}{}", lease_note(record), note.take().unwrap_or_default())
+        };
         let is_short = |it: &KeyRecord| is_one_line(&it.value) && it.value.len() <= SHORT_LEN_MAX;
         match (&difference.before, &difference.after) {
             (Some(before), Some(after)) if is_short(before) && is_short(after) => {
@@ -154,7 +164,7 @@ mod tests {
         let difference = Difference { before: before.map(record), after: after.map(record) };
         let terminal = Terminal { width: 80, height: None, has_colours: false };
         let mut out = Vec::new();
-        Table { terminal, ..table }.write(&mut out, &difference).unwrap();
+        Table { terminal, ..table }.write(&mut out, &difference, None).unwrap();
         String::from_utf8(out).unwrap()
     }
 

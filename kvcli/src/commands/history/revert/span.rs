@@ -3,17 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use clerk::internal::requests;
-use clerk::{At, ClerkError, EventsRead, Index, KeyRecord, RangeRead};
+use clerk::{At, ClerkError, Index, KeyRecord, RangeRead};
 use documents::{Span, SpanKey, have_same_content};
 
 use super::archive::ArchiveArgs;
+use super::events::{self, written_after};
 use crate::command_line::settings::Settings;
-use crate::commands::history::diff::{Difference, Differences, Sides};
-use crate::commands::history::reads::{Records, ask};
+use crate::commands::history::diff::{AuthorsByKey, Difference, Differences, Sides};
+use crate::commands::history::reads::Records;
 use crate::commands::history::undo::Gap;
 use crate::failure::Failure;
-use crate::output;
 
 /// The way from the present back to the start of a span.
 pub(super) struct Undo {
@@ -22,6 +21,8 @@ pub(super) struct Undo {
     /// The end of the span.
     pub(super) end: Index,
     pub(super) differences: Vec<Difference>,
+    /// Who has changed the keys of the `differences` within the span.
+    pub(super) authors: AuthorsByKey,
     /// The keys that the span has changed, but that others have written, each with the reason.
     pub(super) left_alone: Vec<(Vec<u8>, &'static str)>,
 }
@@ -42,20 +43,17 @@ impl Undo {
             Some(span) => span,
             None => from_history(keys, at, settings)?,
         };
-        let mut excepted = BTreeSet::new();
-        for gap in except {
-            let since = gap.first.prev().max(Index(span.start));
-            excepted.extend(written_after(since, Some(gap.last), keys, settings)?);
-        }
+        let excepted = events::written_in(except, Index(span.start), keys, settings)?;
         let mut present = Records::open(keys.clone(), settings)?;
         let written = match !ends_now && span.keys.iter().any(|key| key.end_version.is_none()) {
-            true => written_after(Index(span.followed_until), None, keys, settings)?,
+            true => written_after(Index(span.followed_until), keys, settings)?,
             false => BTreeSet::new(),
         };
         let mut undo = Undo {
             positions: Sides { before: present.position, after: Index(span.start) },
             end: Index(span.end),
             differences: Vec::new(),
+            authors: AuthorsByKey::new(),
             left_alone: Vec::new(),
         };
         for mut changed in span.keys {
@@ -66,6 +64,7 @@ impl Undo {
             let is_written =
                 is_recreated || now.as_ref().map(|it| it.version) != changed.end_version;
             let key = changed.key.clone();
+            let authors = std::mem::take(&mut changed.authors);
             let earlier = changed.into_earlier();
             let difference = Difference { before: now, after: earlier };
             let values = difference.values();
@@ -74,6 +73,7 @@ impl Undo {
                 undo.left_alone.extend((values.before != values.after).then_some((key, why)));
             } else if !have_same_content(difference.before.as_ref(), difference.after.as_ref()) {
                 undo.differences.push(difference);
+                undo.authors.insert(key, authors);
             }
         }
         Ok(undo)
@@ -96,20 +96,32 @@ fn extend_to_present(span: Span, keys: &RangeRead, settings: &Settings) -> Resul
     // Of two changes of a key, the first has its value at the start.
     rest.keys.splice(..0, span.keys);
     rest.keys.sort_by(|one, other| one.key.cmp(&other.key));
-    rest.keys.dedup_by(|later, first| later.key == first.key);
+    rest.keys.dedup_by(|later, first| {
+        let is_same = later.key == first.key;
+        if is_same {
+            first.authors.merge(&later.authors);
+        }
+        is_same
+    });
     Ok(Span { start: span.start, ..rest })
 }
 
 fn from_history(keys: &RangeRead, at: &Sides<At>, settings: &Settings) -> Result<Span, Failure> {
     let at = Sides { before: at.before, after: at.after };
-    let mut differences = Differences::open(keys.clone(), at, settings)?;
+    let differences = Differences::open(keys.clone(), at, settings)?;
     let Sides { before: Index(start), after: Index(end) } = differences.positions();
     if end < start {
         return Err(Failure::Usage("--until is earlier than --to".to_owned()));
     }
+    let differences = differences.into_vec()?;
+    let mut authors = events::authors(&differences, keys, Index(start), Index(end), settings)?;
     let mut changed = Vec::new();
-    while let Some(Difference { before, after }) = differences.next()? {
-        let stored = |it: SpanKey| SpanKey { key: settings.namespace.key(&it.key), ..it };
+    for Difference { before, after } in differences {
+        let stored = |it: SpanKey| SpanKey {
+            key: settings.namespace.key(&it.key),
+            authors: authors.remove(&it.key).unwrap_or_default(),
+            ..it
+        };
         changed.extend(SpanKey::between(before, after).map(stored));
     }
     Ok(Span { start, end, followed_until: end, keys: changed })
@@ -123,46 +135,4 @@ fn find(records: &mut Records<'_>, key: &[u8]) -> Result<Option<KeyRecord>, Fail
         }
     }
     Ok(None)
-}
-
-/// Returns the `keys`, with their namespace, that the history shows to have changed after `since`,
-/// and up to `until` or the present. Without `until`, it only warns if the history is too short.
-fn written_after(
-    since: Index,
-    until: Option<Index>,
-    keys: &RangeRead,
-    settings: &Settings,
-) -> Result<BTreeSet<Vec<u8>>, Failure> {
-    let mut read = EventsRead::watch(keys.clone(), since, 0);
-    read.keys_only = true;
-    read.wait_ms = None;
-    let mut written = BTreeSet::new();
-    let mut end = None;
-    loop {
-        let page = match ask(requests::events(read.clone()), settings) {
-            Err(Failure::Clerk { error: ClerkError::PositionGone { oldest }, .. })
-                if until.is_none() && read.since < Some(oldest) =>
-            {
-                let warning = format!(
-                    "the archive lacks changes after position {}, and the history begins at {}: a \
-                     key that was created and deleted again unseen comes back, too",
-                    read.since.unwrap_or_default().0,
-                    oldest.0
-                );
-                output::warn(settings.mode, &warning);
-                read.since = Some(oldest);
-                read.cursor = None;
-                continue;
-            }
-            page => page?,
-        };
-        let last = until.unwrap_or(Index(u64::MAX));
-        let events = page.events.iter().take_while(|event| event.position <= last);
-        written.extend(events.map(|event| event.key().to_vec()));
-        // Constant writes would keep this going. The steps' conditions notice the later ones.
-        if *end.get_or_insert(page.revision.min(last)) <= page.position {
-            return Ok(written);
-        }
-        read = read.later_page(&page);
-    }
 }
