@@ -5,8 +5,8 @@ use std::io;
 use raft::Index;
 use wire::limits::{
     CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, EXAMINED_MAX, HISTORY_BYTES_MAX, HISTORY_BYTES_MIN,
-    KEY_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN, TXN_DEPTH_MAX, VALUE_LEN_MAX,
-    VALUES_LEN_MAX,
+    KEY_LEN_MAX, KEYS_MAX, LOCK_VALUE_LEN_MAX, TRANSACTION_LEN_MAX, TTL_MS_MIN, TXN_DEPTH_MAX,
+    VALUE_LEN_MAX, VALUES_LEN_MAX,
 };
 use wire::{RejectedReason, WriteError, WriteOutcome, Written};
 
@@ -131,6 +131,14 @@ pub enum ClerkError {
     /// The lock has expired, or was released. Nothing was changed.
     #[error("the lock was lost")]
     LockLost,
+    /// The holders or waiters of the semaphore have asked for another number of slots. Nothing was
+    /// changed.
+    #[error("other clients use the semaphore with another number of slots: {slots}")]
+    #[cfg_attr(not(feature = "internals"), non_exhaustive)]
+    SlotsDiffer {
+        /// The number of slots that they have asked for.
+        slots: u32,
+    },
     /// An operation on the client's own machine has failed, such as starting a thread.
     #[error("{doing}: {source}")]
     #[cfg_attr(not(feature = "internals"), non_exhaustive)]
@@ -199,6 +207,11 @@ impl ClerkError {
     /// Creates [`ClerkError::NotSwapped`].
     pub fn not_swapped(version: u64) -> ClerkError {
         ClerkError::NotSwapped { version }
+    }
+
+    /// Creates [`ClerkError::SlotsDiffer`].
+    pub fn slots_differ(slots: u32) -> ClerkError {
+        ClerkError::SlotsDiffer { slots }
     }
 
     /// Creates [`ClerkError::Local`].
@@ -275,6 +288,7 @@ pub fn effective(written: Written) -> Result<Written, ClerkError> {
         },
         W::LeaseExists => ClerkError::LeaseExists,
         W::ClaimNotFound => ClerkError::LockLost,
+        W::SlotsDiffer { slots } => ClerkError::SlotsDiffer { slots },
         W::CheckFailed { .. } => ClerkError::Conflict { attempts: 1 },
         W::UserUnchanged(_) => ClerkError::Declined { message: "the user is unchanged".into() },
     })
@@ -355,6 +369,12 @@ fn rejected(reason: RejectedReason) -> String {
         RejectedReason::TtlsDiffer => "rejected: the keys of one transaction have different TTLs: \
                                        grant a lease for each TTL first, and name it"
             .into(),
+        RejectedReason::Slots => {
+            "rejected: a semaphore has at least one slot, and cannot be shared".into()
+        }
+        RejectedReason::LockValueTooLong => {
+            format!("rejected: the value of a lock is longer than {LOCK_VALUE_LEN_MAX} bytes")
+        }
         RejectedReason::KeyReused => {
             "rejected: the idempotency key was used for another request".into()
         }

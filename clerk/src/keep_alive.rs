@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use raft::Index;
-use wire::{ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, Op, Query, Reply, WriteOutcome};
+use wire::{
+    ClaimDetails, ClaimState, LeaseId, LeaseOp, LeaseStatus, LockOp, NewClaim, Op, Query, Reply,
+    WriteOutcome,
+};
 
 use crate::answer::Answer;
 use crate::backoff::Backoff;
@@ -56,6 +59,7 @@ pub struct KeepAlive {
 struct Lock {
     name: Vec<u8>,
     shared: bool,
+    details: ClaimDetails,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,9 +109,14 @@ impl KeepAlive {
     }
 
     /// Creates the state for a lock that is yet to be requested.
-    pub fn lock(name: impl AsRef<[u8]>, shared: bool, ttl: Duration) -> KeepAlive {
+    pub fn lock(
+        name: impl AsRef<[u8]>,
+        shared: bool,
+        details: ClaimDetails,
+        ttl: Duration,
+    ) -> KeepAlive {
         KeepAlive {
-            lock: Some(Lock { name: name.as_ref().to_vec(), shared }),
+            lock: Some(Lock { name: name.as_ref().to_vec(), shared, details }),
             ..KeepAlive::lease(ttl)
         }
     }
@@ -194,11 +203,11 @@ impl KeepAlive {
         let (job, request, timeout) = match &self.lock {
             _ if self.has_ended_at(now) && !self.outlasts_outages() => return sleep(Duration::MAX),
             _ if now < due => return sleep(due),
-            Some(Lock { name, shared }) if is_over => (
-                Job::Acquire,
-                Op::Lock(LockOp::Claim { name, shared: *shared, lease: self.ttl.into() }).into(),
-                timeout,
-            ),
+            Some(Lock { name, shared, details: ClaimDetails { slots, value } }) if is_over => {
+                let lease = self.ttl.into();
+                let claim = NewClaim { name, shared: *shared, lease, slots: *slots, value };
+                (Job::Acquire, Op::Lock(claim.into()).into(), timeout)
+            }
             None if is_over => (
                 Job::Acquire,
                 Op::Lease(LeaseOp::Grant { ttl_ms: micros(self.ttl) / 1000 }).into(),
@@ -334,7 +343,7 @@ mod tests {
     }
 
     fn claimed(outcome: WriteOutcome) -> KeepAlive {
-        let mut kept = KeepAlive::lock("l", false, 30 * SECOND);
+        let mut kept = KeepAlive::lock("l", false, ClaimDetails::default(), 30 * SECOND);
         answer(&mut kept, (100, 105), outcome);
         kept
     }
@@ -355,7 +364,8 @@ mod tests {
         answer(&mut kept, (130, 131), WriteOutcome::Done);
         assert_eq!((kept.token(), kept.state), (Index(105), State::Waiting));
         kept.next(131 * SECOND, SECOND.into(), SECOND);
-        let ended = Reply::Claim { position: Index(132), state: ClaimState::Ended };
+        let details = ClaimDetails::default();
+        let ended = Reply::Claim { position: Index(132), state: ClaimState::Ended, details };
         kept.finished(132 * SECOND, Ok(ended.into())).unwrap_err();
         answer(&mut kept, (132, 133), WriteOutcome::Done);
         assert_eq!((kept.token(), kept.state), (Index(133), State::Acquired));

@@ -291,10 +291,17 @@ paths:
   /locks:
     get:
       operationId: listLocks
-      summary: List the holders and waiters of all locks
+      summary: List the holders and waiters of all locks, or of one
+      parameters:
+        - name: name
+          in: query
+          description: The name of the only lock to list.
+          schema: {type: string, minLength: 1}
       responses:
         "200":
-          description: Lines with key (the name), token, held, shared, lease_id and remaining_ms.
+          description: >-
+            Lines with key (the name), token, held, shared, lease_id and remaining_ms. They have
+            slots for a semaphore, and value or value_b64 if the claim has a value.
           headers:
             Kvraft-Position: {$ref: "#/components/headers/Kvraft-Position"}
           content: {application/x-ndjson: {}}
@@ -315,8 +322,15 @@ paths:
           in: query
           description: Whether others who also ask for this may hold the lock at the same time.
           schema: {type: boolean}
+        - name: slots
+          in: query
+          description: For a semaphore, how many clients may hold it at once. It rules out shared.
+          schema: {$ref: "#/components/schemas/Slots"}
         - $ref: "#/components/parameters/IdempotencyKey"
         - $ref: "#/components/parameters/Since"
+      requestBody:
+        description: A value of at most 1,024 bytes, which lists show with your claim.
+        content: {application/octet-stream: {schema: {type: string, format: binary, maxLength: 1024}}}
       responses:
         "200":
           description: You hold the lock.
@@ -336,6 +350,19 @@ paths:
             Kvraft-Position: {$ref: "#/components/headers/Kvraft-Position"}
           content: {application/json: {schema: {$ref: "#/components/schemas/Claim"}}}
         "404": {$ref: "#/components/responses/NoLease"}
+        "409":
+          description: Other clients use the semaphore with another number of slots.
+          headers:
+            Kvraft-Position: {$ref: "#/components/headers/Kvraft-Position"}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [error, slots, message]
+                properties:
+                  error: {type: string, enum: [slots_differ]}
+                  slots: {$ref: "#/components/schemas/Slots"}
+                  message: {type: string}
         "4XX": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/NotDone"}
         "504": {$ref: "#/components/responses/Unknown"}
@@ -673,6 +700,7 @@ components:
       properties:
         lease_id: {$ref: "#/components/schemas/LeaseId"}
         position: {$ref: "#/components/schemas/Position"}
+    Slots: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
     Claim:
       type: object
       required: [held, token]
@@ -680,6 +708,9 @@ components:
         held: {type: boolean}
         token: {$ref: "#/components/schemas/Position"}
         lease_id: {$ref: "#/components/schemas/LeaseId"}
+        slots: {$ref: "#/components/schemas/Slots"}
+        value: {type: string}
+        value_b64: {$ref: "#/components/schemas/Base64"}
     Deleted:
       type: object
       required: [deleted, position]

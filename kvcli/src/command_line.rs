@@ -548,12 +548,26 @@ pub(crate) struct LockArgs {
     /// Take a shared lock: other clients with --shared can hold it at the same time.
     #[arg(long)]
     pub(crate) shared: bool,
+    /// Take one of the N slots of a semaphore. All its clients must give the same N.
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u32).range(1..),
+        conflicts_with = "shared"
+    )]
+    pub(crate) slots: Option<u32>,
+    /// A value of at most 1 KiB that --list shows, such as the address of this machine.
+    #[arg(long)]
+    pub(crate) value: Option<OsString>,
     /// How long the lock lasts without a renewal, for example if this machine is lost.
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = parse_lock_ttl)]
     pub(crate) ttl: Duration,
     /// Exit with 1 if it is not free within this time; 0s: at once. By default, wait indefinitely.
     #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
     pub(crate) wait: Option<Duration>,
+    /// Exit with CODE instead of 1 if the lock is not free within --wait.
+    #[arg(short = 'E', long, value_name = "CODE")]
+    pub(crate) conflict_exit_code: Option<u8>,
     /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock
     /// expires sooner.
     #[arg(
@@ -565,7 +579,12 @@ pub(crate) struct LockArgs {
     )]
     pub(crate) grace: Duration,
     /// List the holders and waiters of locks.
-    #[arg(long, conflicts_with_all = ["shared", "ttl", "wait", "command"])]
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "shared", "slots", "value", "ttl", "wait", "conflict_exit_code", "command"
+        ]
+    )]
     pub(crate) list: bool,
     /// The program, and its arguments.
     #[arg(last = true, value_name = "COMMAND")]

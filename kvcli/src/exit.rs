@@ -84,7 +84,7 @@ fn exit_code(failure: &Failure) -> u8 {
             _ => NO, // the cluster has said no
         },
         Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => exit_code(why),
-        Failure::Exited(code) => *code,
+        Failure::Exited(code) | Failure::LockHeld { code, .. } => *code,
         Failure::Interrupted { signal, .. } | Failure::Stopped(signal) => {
             SIGNAL_BASE + *signal as u8
         }

@@ -15,6 +15,11 @@ pub(crate) enum Failure {
     /// The command has a definite negative result, such as a missing key or a failed
     /// compare-and-swap.
     No(String),
+    /// Others hold the lock that `kvcli lock` has waited for. The user may choose the exit code.
+    LockHeld {
+        message: String,
+        code: u8,
+    },
     /// The cluster is not healthy. `status` has printed the reason to standard output.
     NotHealthy(String),
     /// The command line or the input is invalid.
@@ -105,6 +110,7 @@ impl Failure {
             Failure::Clerk { error, finish, hint } => (error, finish, hint.as_ref()),
             Failure::Interrupted { error, finish, .. } => (error, finish, None),
             Failure::No(_)
+            | Failure::LockHeld { .. }
             | Failure::Usage(_)
             | Failure::Lines { .. }
             | Failure::Unfinished { .. }
@@ -183,9 +189,10 @@ impl Failure {
 
     fn message(&self) -> String {
         match self {
-            Failure::No(message) | Failure::NotHealthy(message) | Failure::Usage(message) => {
-                message.clone()
-            }
+            Failure::No(message)
+            | Failure::LockHeld { message, .. }
+            | Failure::NotHealthy(message)
+            | Failure::Usage(message) => message.clone(),
             Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => why.message(),
             Failure::OtherInput(number) => {
                 format!(
@@ -207,7 +214,7 @@ impl Failure {
     /// Returns the field `outcome` of the JSON error, such as `not_done` or `unknown`.
     fn outcome(&self) -> Option<&'static str> {
         match self {
-            Failure::No(_) | Failure::NotHealthy(_) => Some("no"),
+            Failure::No(_) | Failure::LockHeld { .. } | Failure::NotHealthy(_) => Some("no"),
             Failure::Usage(_) | Failure::OtherInput(_) | Failure::Local(_) => Some("not_done"),
             Failure::Lines { why, .. } | Failure::Unfinished { why, .. } => why.outcome(),
             // the request is done, only its result could not be printed

@@ -20,6 +20,7 @@ pub(crate) mod map; // the ordered map of keys
 mod member_change; // the members after a change
 pub(crate) mod members; // members, and what they have announced
 pub(crate) mod past_access; // how much of the past a user may read
+mod semaphores; // which claims of a semaphore have a slot
 pub(crate) mod sessions; // makes a repeated write run only once
 pub(crate) mod snapshot; // conversion to and from the content of a snapshot
 pub(crate) mod users; // users and their roles

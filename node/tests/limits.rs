@@ -371,6 +371,15 @@ fn a_full_store_still_accepts_overwrites_moves_and_some_locks_after_a_flood_of_l
 }
 
 #[test]
+fn the_values_of_locks_count_against_the_reserve_of_a_full_store() {
+    let mut node = SingleNode::full();
+    let value = &[0; wire::limits::LOCK_VALUE_LEN_MAX];
+    let claim = wire::NewClaim { name: b"job", shared: false, lease: HOUR, slots: Some(9), value };
+    let lock_count = (0..1000).take_while(|_| node.accepts(Op::Lock(claim.into()))).count();
+    assert!((40..100).contains(&lock_count), "{lock_count}");
+}
+
+#[test]
 fn snapshots_keep_pace_with_writes_that_come_faster_than_ticks() {
     let mut node = SingleNode::with(&FakeDisk::new(), |config| {
         config.max_log_bytes = MaxLogBytes::Default;

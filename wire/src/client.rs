@@ -11,10 +11,12 @@ use raft::{Index, NodeId};
 use reasons::{BusyReason, RejectedReason};
 use status::NodeStatus;
 
-use crate::codec::{Address, DecodeError, Explanation, Field, Many, Name, Reader, Reason, Rest};
+use crate::codec::{
+    Address, DecodeError, Explanation, Field, Many, Name, Reader, Reason, Rest, Trailing,
+};
 use crate::command::WriteId;
 use crate::command::lease::LeaseStatus;
-use crate::command::lock::{ClaimState, LockClaim};
+use crate::command::lock::{self, ClaimDetails, ClaimState, LockClaim};
 use crate::command::owned_op::OwnedOp;
 use crate::command::user::{Holder, User, UserError};
 use crate::frame::kind::Kind;
@@ -231,6 +233,8 @@ encoded! {
             /// Whether the client holds the lock, still waits for it, or has lost its place in the
             /// queue.
             state: ClaimState,
+            /// The claim's slots and value.
+            details: ClaimDetails as Trailing<ClaimDetails>,
         } = 22,
         /// A page of the list of the holders and waiters of all locks.
         Locks {
@@ -360,6 +364,12 @@ encoded! {
         UserUnchanged(UserError) = 13,
         /// A lease with the chosen id exists. Nothing changed.
         LeaseExists = 14,
+        /// The holders or waiters of the semaphore have asked for another number of slots. Nothing
+        /// changed.
+        SlotsDiffer {
+            /// The number of slots that they have asked for.
+            slots: u32,
+        } = 15,
     }
 
     /// Why an operation, or a step of a transaction, is impossible.
@@ -490,6 +500,9 @@ pub fn encode_reply(request_id: u64, reply: &Reply, out: &mut Vec<u8>) {
     encode_frame(out, Kind::Reply, |out| {
         u64::write(&request_id, out);
         Reply::write(reply, out);
+        if let Reply::Locks { claims, .. } = reply {
+            lock::write_details(claims, out);
+        }
     });
 }
 
@@ -501,7 +514,11 @@ pub fn encode_reply(request_id: u64, reply: &Reply, out: &mut Vec<u8>) {
 pub fn decode_reply(frame: Frame<'_>) -> Result<(u64, Reply), DecodeError> {
     let mut reader = Reader::new(frame.expect(Kind::Reply)?);
     let request_id = u64::read(&mut reader, "request_id")?;
-    Ok((request_id, Reply::read(&mut reader, "reply type")?))
+    let mut reply = Reply::read(&mut reader, "reply type")?;
+    if let Reply::Locks { claims, .. } = &mut reply {
+        lock::read_details(claims, &mut reader)?;
+    }
+    Ok((request_id, reply))
 }
 
 impl Written {
@@ -549,6 +566,7 @@ impl WriteOutcome {
             WriteOutcome::ClaimNotFound => "claim_not_found",
             WriteOutcome::UserUnchanged(_) => "user_unchanged",
             WriteOutcome::LeaseExists => "lease_exists",
+            WriteOutcome::SlotsDiffer { .. } => "slots_differ",
         }
     }
 }
@@ -735,6 +753,7 @@ mod tests {
             (WriteError::LeaseNotFound.into(), "0a 00 04"),
             (WriteOutcome::Waiting, "0b"),
             (WriteOutcome::ClaimNotFound, "0c"),
+            (WriteOutcome::SlotsDiffer { slots: 3 }, "0f 03000000"),
         ] {
             let written = Written { outcome, position: Index(3) };
             assert_encoding(Reply::Written(written), &format!("01 {code} 0300000000000000"));
@@ -868,6 +887,34 @@ mod tests {
             Reply::PositionGone { everywhere: false, oldest: position },
             "14 0400000000000000 00",
         );
+    }
+
+    #[test]
+    fn slots_and_values_of_claims_follow_the_fields_that_version_0_4_knows() {
+        let position = Index(4);
+        let locks = |slots, value: &[u8]| {
+            let claim = LockClaim {
+                name: b"l".to_vec(),
+                token: Index(3),
+                shared: false,
+                held: true,
+                cache: false,
+                lease: crate::KeyLease { lease: LeaseId::granted_at(Index(3)), remaining_ms: 6 },
+                slots,
+                value: value.to_vec(),
+            };
+            let claims = vec![claim];
+            Reply::Locks { position, last: true, claims, holders: Vec::new(), time_ms: 7 }
+        };
+        let known = "17 0400000000000000 01 01000000 01000000 6c 0300000000000000 00 01 00 \
+                     0300000000000000 0600000000000000 00000000 0700000000000000";
+        assert_encoding(locks(None, b""), known);
+        assert_encoding(locks(Some(2), b"v"), &format!("{known} 01 02000000 01000000 76"));
+
+        let claim = |details| Reply::Claim { position, state: ClaimState::Held, details };
+        assert_encoding(claim(ClaimDetails::default()), "16 0400000000000000 01");
+        let details = ClaimDetails { slots: None, value: b"v".to_vec() };
+        assert_encoding(claim(details), "16 0400000000000000 01 00 01000000 76");
     }
 
     #[test]

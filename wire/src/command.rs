@@ -425,6 +425,16 @@ mod tests {
                 "0a 01 01000000 6b 01 01 0300000000000000",
             ),
             (
+                Op::Lock(LockOp::ClaimWith(lock::NewClaim {
+                    name: key,
+                    shared: false,
+                    lease: NewLease::Ttl { ttl_ms: 3 },
+                    slots: Some(2),
+                    value,
+                })),
+                "0a 04 01000000 6b 00 01 0300000000000000 01 02000000 02000000 7677",
+            ),
+            (
                 Op::Lock(LockOp::Release { name: key, token: Index(5) }),
                 "0a 02 01000000 6b 0500000000000000",
             ),

@@ -69,7 +69,7 @@ pub use command::idempotency::{IdempotencyKey, encode_keyed_write, is_keyed_writ
 pub use command::import::{ImportOp, ImportedRevisions};
 pub use command::key::{prefix_end, prefixes_of};
 pub use command::lease::{KeyLease, LeaseId, LeaseKeys, LeaseOp, LeaseStatus, NewLease};
-pub use command::lock::{ClaimState, LockClaim, LockOp};
+pub use command::lock::{ClaimDetails, ClaimState, LockClaim, LockOp, NewClaim};
 pub use command::owned_op::OwnedOp;
 pub use command::txn::{Compare, Operand, Relation, Step, Txn};
 pub use command::txn_builder::TxnBuilder;

@@ -55,6 +55,9 @@ pub const HISTORY_BYTES_MAX: u64 = 1 << 30;
 pub const TTL_MS_MIN: u64 = 100;
 /// Longest TTL of a lease, in milliseconds: ten years. A key that must last longer needs no lease.
 pub const TTL_MS_MAX: u64 = 3653 * 24 * 3600 * 1000;
+/// Longest value of a claim of a lock, in bytes. It is enough for an address or a short note, and
+/// keeps the lists of locks short.
+pub const LOCK_VALUE_LEN_MAX: usize = 1024;
 /// Longest TTL of a client cache's reservation of a key prefix, in milliseconds. If its client is
 /// gone, writes of its keys wait for so long.
 pub const CACHE_TTL_MS_MAX: u64 = 60_000;

@@ -32,6 +32,7 @@
 //! |   30 | a `SavedUserName`                   | by number, after type 14; level 7 |
 //! |   31 | a `UserNumber` and a `SavedChange`  | as those of type 13; level 7 |
 //! |   32 | a `UserNumber`, and the body of type 23 | as those of type 13; level 7 |
+//! |   33 | `ClaimDetails` and a `SavedClaim`   | as those of type 6; level 7 |
 //!
 //! Users come first, then horizons, then sessions, then idempotency keys, then leases, then claims
 //! of locks, then keys, then the history. The head has the numbers of sessions and keys and the
@@ -60,6 +61,7 @@ use crate::codec::{
 };
 use crate::command::import::ImportedRevisions;
 use crate::command::lease::LeaseId;
+use crate::command::lock::ClaimDetails;
 use crate::command::user::{Holder, User};
 use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
 use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
@@ -98,6 +100,7 @@ mod record_type {
     pub(super) const USER_NAME: u8 = 30;
     pub(super) const USER_CHANGE: u8 = 31;
     pub(super) const USER_LEASED_CHANGE: u8 = 32;
+    pub(super) const DETAILED_CLAIM: u8 = 33;
 }
 
 encoded! {
@@ -178,6 +181,8 @@ encoded! {
         pub cache: bool,
         /// The name of the lock.
         pub name: &'a [u8] as Key,
+        /// The claim's slots and value.
+        pub details: ClaimDetails as Elsewhere,
         /// The client that holds or awaits the lock.
         pub holder: Holder as Trailing<Holder>,
     }
@@ -521,7 +526,12 @@ impl SavedClaim<'_> {
     /// # Panics
     /// If a name exceeds `NAME_LEN_MAX`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::CLAIM, |out| SavedClaim::write(self, out));
+        let is_plain = self.details == ClaimDetails::default();
+        let code = if is_plain { record_type::CLAIM } else { record_type::DETAILED_CLAIM };
+        encode_record(out, code, |out| {
+            Trailing::<ClaimDetails>::write(&self.details, out);
+            SavedClaim::write(self, out);
+        });
     }
 }
 
@@ -563,6 +573,11 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         record_type::KEY => Record::Key(None, decode(body)?),
         record_type::LEASE => Record::Lease(decode(body)?),
         record_type::CLAIM => Record::Claim(decode(body)?),
+        record_type::DETAILED_CLAIM => {
+            let mut reader = Reader::new(body);
+            let details = ClaimDetails::read(&mut reader, "details")?;
+            Record::Claim(SavedClaim { details, ..SavedClaim::read(&mut reader, "claim")? })
+        }
         record_type::USER => Record::User(decode(body)?),
         record_type::LIMITED_NAME => Record::LimitedName(decode(body)?),
         record_type::ROLE_START => Record::RoleStart(decode(body)?),
@@ -650,7 +665,7 @@ fn type_and_body(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, DecodeError> {
     let len = u32::read(&mut header, "record length")? as usize;
     let is_known = (record_type::HEAD..=record_type::OPEN_LEASE).contains(&code)
         || (record_type::LEASED_CHANGE..=record_type::CLOCKS).contains(&code)
-        || (record_type::IMPORTED..=record_type::USER_LEASED_CHANGE).contains(&code);
+        || (record_type::IMPORTED..=record_type::DETAILED_CLAIM).contains(&code);
     if !is_known {
         return Err(unknown_type(code));
     }
@@ -874,16 +889,25 @@ mod tests {
                  01")
         );
         k.clear();
-        SavedClaim {
+        let claim = SavedClaim {
             token: Index(7),
             lease: LEASE.id,
             shared: true,
             cache: false,
             name: b"k",
+            details: ClaimDetails::default(),
             holder: Holder::default(),
-        }
-        .encode(&mut k);
+        };
+        claim.encode(&mut k);
         assert_eq!(k, hex("06 17000000 0700000000000000 0800000000000000 01 00 01000000 6b"));
+        k.clear();
+        let details = ClaimDetails { slots: Some(2), value: b"v".to_vec() };
+        SavedClaim { shared: false, details, ..claim }.encode(&mut k);
+        assert_eq!(
+            k,
+            hex("21 21000000 01 02000000 01000000 76 0700000000000000 0800000000000000 00 00 \
+                 01000000 6b")
+        );
         k.clear();
         let grant = crate::Grant { role: crate::Role::Write, prefix: b"k".to_vec() };
         User { name: "u".to_owned(), tokens: Vec::new(), grants: vec![grant] }.encode(&mut k);

@@ -156,6 +156,7 @@ fn the_message_tables_of_the_protocol_page_match_the_types() {
     compare!(crate::ImportOp<'_>, crate::ImportedRevisions);
     compare!(Txn<'_>, Compare<'_>, Relation, Operand<'_>, Step<'_>, LeaseKeys);
     compare!(LeaseOp, NewLease, KeyLease, LeaseStatus, LockOp<'_>, ClaimState, LockClaim);
+    compare!(NewClaim<'_>, ClaimDetails);
     compare!(
         UserOp<'_>,
         Role,
@@ -232,6 +233,7 @@ fn the_limits_on_the_protocol_page_match_the_constants() {
         TRANSACTION_LEN_MAX,
         TTL_MS_MIN,
         TTL_MS_MAX,
+        LOCK_VALUE_LEN_MAX,
         LEASES_PER_PAGE_MAX,
         ENDED_PER_ENTRY_MAX,
         SNAPSHOT_CHUNK_LEN_MAX,

@@ -206,6 +206,10 @@ impl Plan {
             0 => 8,
             _ => 0,
         };
+        workload.slots = match stream(seed, "slots").u32(0..6) {
+            slots @ 1..=3 if profile == Profile::Registry => Some(slots),
+            _ => None,
+        };
         workload.cache_count = match stream(seed, "caches").usize(0..4) {
             _ if profile == Profile::Caches => workload.clerk_count - 1,
             0 => workload.clerk_count / 2,

@@ -696,6 +696,17 @@ fn keys_and_leases_expire_at_the_same_entry_everywhere_and_never_early() {
     assert!(ended_alone > share(10), "{ended_alone}");
 }
 
+#[test]
+fn a_semaphore_never_has_more_holders_than_slots_under_random_faults() {
+    let mut acknowledged = 0;
+    for seed in 1..=share(20) {
+        let mut plan = Plan::draw(seed, 3, Profile::Registry);
+        plan.workload.slots = Some(2);
+        acknowledged += run(&plan).acknowledged;
+    }
+    assert!(acknowledged > 100, "inconclusive: {acknowledged}");
+}
+
 /// The last write goes to a removed node just before its machine is switched off, and correctly
 /// ends as unknown.
 #[test]

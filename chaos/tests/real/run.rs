@@ -355,6 +355,24 @@ fn every_workload_is_checked() {
     });
 }
 
+/// Half of the clients take locks, so that many more of them ask for the semaphore than it admits.
+#[test]
+#[ignore = "full tier"]
+fn a_crowded_semaphore_has_no_more_holders_than_slots() {
+    if lacks("a_crowded_semaphore_has_no_more_holders_than_slots") {
+        return;
+    }
+    let dir = unique::directory();
+    let scenario = dir.path().join("scenario.toml");
+    let kill = "[[fault]]\nat = \"3s\"\nfor = \"1s\"\ninject = \"kill leader\"\n";
+    std::fs::write(&scenario, kill).expect("a file");
+    let scenario = scenario.to_str().expect("text");
+    let flags = ["--nodes=3", "--time=12s", "--clients=24", "--rate=100", "--workload=locks"];
+    expect_pass(dir.path(), &[&[scenario], &flags[..]].concat());
+    let events = std::fs::read_to_string(dir.path().join("latest/locks.jsonl")).expect("a file");
+    assert!(events.matches(r#"{"slots":2}"#).count() > 2, "{events}");
+}
+
 fn is_judged(workload: &str) {
     let dir = unique::directory();
     let workload = format!("--workload={workload}");

@@ -591,7 +591,8 @@ mod tests {
         assert_eq!(read(&upkeep, b"a/k", 0), None);
         upkeep.has_read(Index(5), b"a/k".to_vec(), value("old", 2));
         assert_eq!(jobs(&mut upkeep, 0), [Job::Wait(Index(5))]);
-        let unwanted = Reply::Claim { position: Index(5), state: ClaimState::Unwanted };
+        let details = wire::ClaimDetails::default();
+        let unwanted = Reply::Claim { position: Index(5), state: ClaimState::Unwanted, details };
         upkeep.finished(0, Job::Wait(Index(5)), &Ok(unwanted));
         assert_eq!(read(&upkeep, b"a/k", 0), None);
         assert_eq!(jobs(&mut upkeep, 0), [Job::Leave(Index(5))]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::Index;
-use wire::{LeaseId, NewLease};
+use wire::{ClaimDetails, LeaseId, NewLease};
 
 use crate::error::ClerkError;
 use crate::handle::blocking::{block_on, block_within};
@@ -74,6 +74,7 @@ pub struct LockRequest<C = Clerk> {
     clerk: C,
     name: Vec<u8>,
     shared: bool,
+    details: ClaimDetails,
     ttl: Duration,
 }
 
@@ -151,7 +152,8 @@ impl AsyncClerk {
 
 impl<C> LockRequest<C> {
     fn new(clerk: C, name: &[u8]) -> LockRequest<C> {
-        LockRequest { clerk, name: name.to_vec(), shared: false, ttl: DEFAULT_TTL }
+        let details = ClaimDetails::default();
+        LockRequest { clerk, name: name.to_vec(), shared: false, details, ttl: DEFAULT_TTL }
     }
 
     /// Sets how long the lock lasts without a renewal, for example after this process has died. The
@@ -165,13 +167,26 @@ impl<C> LockRequest<C> {
         LockRequest { shared: true, ..self }
     }
 
+    /// Makes the lock a semaphore, which up to `slots` clients hold at once. All of them must name
+    /// the same number, which is at least 1. It cannot be combined with [`shared`](Self::shared).
+    ///
+    /// A request without slots waits until all earlier holders are gone, and later requests wait
+    /// for it.
+    pub fn slots(mut self, slots: u32) -> LockRequest<C> {
+        self.details.slots = Some(slots);
+        self
+    }
+
+    /// Attaches a value of at most 1,024 bytes, such as this program's address. Others see it in
+    /// [`Clerk::locks`] for as long as this client holds the lock or waits for it.
+    pub fn value(mut self, value: impl AsRef<[u8]>) -> LockRequest<C> {
+        self.details.value = value.as_ref().to_vec();
+        self
+    }
+
     async fn send(&self, clerk: &AsyncClerk, wait: Duration) -> Result<LockGuard, ClerkError> {
-        clerk
-            .acquire(KeepAlive::lock(&self.name, self.shared, self.ttl), wait, |token| Fence {
-                name: self.name.clone(),
-                token,
-            })
-            .await
+        let kept = KeepAlive::lock(&self.name, self.shared, self.details.clone(), self.ttl);
+        clerk.acquire(kept, wait, |token| Fence { name: self.name.clone(), token }).await
     }
 }
 
@@ -180,7 +195,8 @@ impl LockRequest<Clerk> {
     /// waits for ever.
     ///
     /// # Errors
-    /// [`ClerkError::LockHeld`] if other clients still hold the lock after `wait`.
+    /// [`ClerkError::LockHeld`] if other clients still hold the lock after `wait`, and
+    /// [`ClerkError::SlotsDiffer`] if they have asked for another number of slots.
     pub fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
         block_on(self.send(&self.clerk.0, wait)).map(Guard::blocking)
     }
@@ -190,7 +206,8 @@ impl LockRequest<AsyncClerk> {
     /// Waits for the lock for at most `wait`. Dropping the future leaves the queue.
     ///
     /// # Errors
-    /// [`ClerkError::LockHeld`] if other clients still hold the lock after `wait`.
+    /// [`ClerkError::LockHeld`] if other clients still hold the lock after `wait`, and
+    /// [`ClerkError::SlotsDiffer`] if they have asked for another number of slots.
     pub async fn acquire(self, wait: Duration) -> Result<LockGuard, ClerkError> {
         self.send(&self.clerk, wait).await
     }

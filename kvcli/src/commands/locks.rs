@@ -12,16 +12,21 @@ use documents::ListedClaim;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use serde::Serialize;
+use wire::ClaimDetails;
 
 use crate::client::interrupts::{Interrupts, terminating_signals};
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{LockArgs, Mode, compact_duration};
+use crate::exit;
 use crate::failure::{Failure, request_failure};
 use crate::output::{self, document, holder, say};
 use crate::supervisor::{AfterSignal, Order, Supervised, caught_signals};
 
-const COLUMNS: [&str; 9] =
-    ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE"];
+const COLUMNS: [&str; 10] =
+    ["LOCK", "TOKEN", "STATE", "KIND", "LEFT", "LEASE", "USER", "HOST", "SINCE", "VALUE"];
+
+/// The number of holders that the message about a lock that is not free names.
+const HOLDERS_SHOWN_MAX: usize = 10;
 
 /// The fraction of a lock's TTL that is left when its command gets SIGTERM, because the lock cannot
 /// be renewed.
@@ -33,8 +38,8 @@ const KILL_LEFT: f64 = 0.1;
 ///
 /// # Errors
 ///
-/// `Failure::No` if the lock is not free in time or is lost, and `Failure::Exited` if the command
-/// fails.
+/// `Failure::LockHeld` if the lock is not free in time, `Failure::No` if it is lost, and
+/// `Failure::Exited` if the command fails.
 pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     let mut clerk = clerk(settings)?;
     let name = args.name.as_deref().unwrap_or_default().as_bytes();
@@ -53,7 +58,9 @@ pub(crate) fn run(args: &LockArgs, settings: &Settings) -> Result<(), Failure> {
     let parent = (args.command.is_empty() && terminating_signals().contains(&Signal::SIGHUP))
         .then(Pid::parent);
     let until = args.wait.and_then(|wait| Instant::now().checked_add(wait));
-    let mut lock = KeepAlive::lock(&name, args.shared, args.ttl);
+    let value = args.value.as_deref().unwrap_or_default().as_bytes().to_vec();
+    let details = ClaimDetails { slots: args.slots, value };
+    let mut lock = KeepAlive::lock(&name, args.shared, details, args.ttl);
     clerk.keep_alive(&mut lock, Duration::MAX).map_err(request_failure)?;
     let signals = Interrupts::of(&caught_signals())?;
     clerk.watch_descriptor(&signals).map_err(request_failure)?;
@@ -236,8 +243,10 @@ fn lost(args: &LockArgs) -> Failure {
 /// Returns the error for a lock that others hold, with a list of its holders.
 fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
     let claims = clerk.locks(name).unwrap_or_default();
-    let holders = claims.iter().filter(|claim| claim.held && claim.name == name);
-    let holders: Vec<String> = holders
+    let mut held = claims.iter().filter(|claim| claim.held && claim.name == name);
+    let mut holders: Vec<String> = held
+        .by_ref()
+        .take(HOLDERS_SHOWN_MAX)
         .map(|claim| {
             format!(
                 "token {}, {} left{}",
@@ -247,9 +256,16 @@ fn taken(clerk: &mut Driver, name: &[u8], args: &LockArgs) -> Failure {
             )
         })
         .collect();
+    let more = held.count();
+    if more > 0 {
+        holders.push(format!("and {more} more"));
+    }
     let holders =
         if holders.is_empty() { String::new() } else { format!(": {}", holders.join("; ")) };
-    Failure::No(format!("the lock {} is held by others{holders}", shown(args.name.as_ref())))
+    Failure::LockHeld {
+        message: format!("the lock {} is held by others{holders}", shown(args.name.as_ref())),
+        code: args.conflict_exit_code.unwrap_or(exit::NO),
+    }
 }
 
 fn shown(name: Option<&OsString>) -> String {
@@ -279,21 +295,32 @@ fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Fa
             (_, true) => "held",
             (_, false) => "waiting",
         };
-        let kind = if claim.shared { "shared" } else { "exclusive" };
+        let kind = match claim.slots {
+            Some(slots) => format!("slots={slots}"),
+            None if claim.shared => "shared".into(),
+            None => "exclusive".into(),
+        };
         let [user, host, since] = holder::Holder::of(claim).cells();
         [
             settings.mode.escape(&claim.name),
             claim.token.0.to_string(),
             state.into(),
-            kind.into(),
+            kind,
             left(claim),
             claim.lease.lease.to_string(),
             user,
             host,
             since,
+            settings.mode.escape(&claim.value),
         ]
     });
-    say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows))
+    if claims.iter().any(|claim| !claim.value.is_empty()) {
+        return say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows));
+    }
+    // A script that knows no values may read the rest of a line as its last field.
+    let [columns @ .., _] = COLUMNS;
+    let rows = rows.map(|[cells @ .., _]| cells);
+    say(|out| output::list(out, settings.mode, &shown, columns, rows))
 }
 
 #[derive(Serialize)]

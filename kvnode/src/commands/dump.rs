@@ -315,10 +315,15 @@ impl<W: Write> Printer<W> {
             snapshot::Record::Claim(claim) => {
                 let token = claim.token;
                 let lease = claim.lease;
-                let kind = if claim.shared { "shared" } else { "exclusive" };
+                let kind = match claim.details.slots {
+                    Some(_) => "semaphore",
+                    None if claim.shared => "shared",
+                    None => "exclusive",
+                };
                 self.line(format!(
-                    "    lock={} claimed {token} {kind} lease {lease}",
-                    bytes(claim.name)
+                    "    lock={} claimed {token} {kind}{} lease {lease}",
+                    bytes(claim.name),
+                    claim_details(&claim.details)
                 ));
             }
             snapshot::Record::Key(lease, key) => {
@@ -460,16 +465,26 @@ fn imported(revisions: &wire::ImportedRevisions) -> String {
     format!("the import of revision {} at {}", revisions.first.0, revisions.position)
 }
 
+fn claim_details(details: &wire::ClaimDetails) -> String {
+    let slots = details.slots.map_or(String::new(), |slots| format!(" slots={slots}"));
+    match details.value.len() {
+        0 => slots,
+        len => format!("{slots} value({len})"),
+    }
+}
+
 fn operation(op: &Op<'_>) -> String {
     match op {
         Op::Key { key, only_if, write } => key_write(key, *only_if, write),
         Op::Lease(LeaseOp::Grant { ttl_ms }) => format!("grant a lease of {ttl_ms} ms"),
-        Op::Lock(LockOp::Claim { name, shared, lease }) => {
+        Op::Lock(op @ (LockOp::Claim { .. } | LockOp::ClaimWith(_))) => {
+            let claim = op.as_claim().expect("it is a claim");
             format!(
-                "claim lock={}{} lease {}",
-                bytes(name),
-                if *shared { " shared" } else { "" },
-                new_lease(*lease)
+                "claim lock={}{}{} lease {}",
+                bytes(claim.name),
+                if claim.shared { " shared" } else { "" },
+                claim_details(&claim.details()),
+                new_lease(claim.lease)
             )
         }
         Op::Lock(LockOp::Cache { prefix, shared, ttl_ms }) => {

@@ -8,7 +8,7 @@
 //! | `session` | of the client: 32 hexadecimal digits, as `kvnode dump` writes it                                           |
 //! | `seq`     | which write of the session                                                                                 |
 //! | `outcome` | it ran: `done`, `deleted`, `not_found`, `swapped`, `not_swapped`, `incremented`, `committed`, `else` |
-//! |           | it changed nothing: `value_too_long`, `not_a_number`, `overflow`, `check_failed`, `write_failed`, `lease_not_found`, `lease_exists` |
+//! |           | it changed nothing: `value_too_long`, `not_a_number`, `overflow`, `check_failed`, `write_failed`, `lease_not_found`, `lease_exists`, `slots_differ` |
 //! |           | it did not: `repeated`, for it had run before; `cached`, for a client had claimed the key; `expired`, its session is gone; `out_of_window` of its session; `key_reused`, `already_ran` or `keys_full`, for its idempotency key |
 //! | `first`   | of `repeated`: the index at which it had run                                                               |
 //!

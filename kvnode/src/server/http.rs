@@ -311,7 +311,8 @@ impl Server {
         }
         let since = write.idempotency.as_ref().and_then(|idempotency| idempotency.since);
         let has_since = since.is_some();
-        let request = HttpRequestKind::Write { command, subject: write.subject, has_since, pooled };
+        let subject = write.subject(op);
+        let request = HttpRequestKind::Write { command, subject, has_since, pooled };
         Ok(match since {
             // A position in the future would not stop a late retry, but this node may be behind.
             Some(position) if applied < position => Task::CatchUp { position, then: request },

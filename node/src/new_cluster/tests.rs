@@ -147,6 +147,22 @@ fn at_every_level_new_claims_wait_in_order_until_the_recovery_lease_expires() {
 }
 
 #[test]
+fn no_slot_of_a_semaphore_is_granted_until_the_recovery_lease_expires() {
+    let mut leader = recovered_leader(LEVEL_0_5);
+    let end_ms = leader.node.state.time_ms() + WAIT_MS;
+    let lease = NewLease::Ttl { ttl_ms: 60_000 };
+    let slot = wire::NewClaim { name: b"s", shared: false, lease, slots: Some(2), value: b"" };
+    for _ in 0..3 {
+        request(&mut leader, 1, Op::Lock(slot.into()));
+    }
+    let state = &mut leader.node.state;
+    pass_to(state, end_ms);
+    assert_eq!(held(state), [true, false, false, false]);
+    pass_to(state, end_ms + 1);
+    assert_eq!(held(state), [true, true, false]);
+}
+
+#[test]
 fn a_user_can_neither_end_nor_prolong_nor_imitate_the_wait_for_old_holders() {
     let mut leader = recovered_leader(LEVEL_0_5);
     request(&mut leader, 1, claim(b"l", false, 60_000));

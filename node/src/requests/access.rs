@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use raft::{Index, Raft};
 use wire::{
     ArchiveOp, BusyReason, CertifiedName, Compare, Condition, Credentials, DecodedOp, LeaseId,
-    LeaseOp, LockOp, Op, Query, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
+    LeaseOp, LockOp, NewClaim, Op, Query, Reply, Role, Step, TokenHash, Txn, User, UserOp, WriteId,
 };
 
 use super::request_id::{Caller, RequestId};
@@ -182,7 +182,10 @@ impl<'a> Access<'a> {
 
     fn authorize_write(&self, user: &User, op: &DecodedOp<'_>) -> Check {
         match *op.op() {
-            Op::Key { key, .. } | Op::Lock(LockOp::Claim { name: key, .. }) => {
+            Op::Key { key, .. }
+            | Op::Lock(
+                LockOp::Claim { name: key, .. } | LockOp::ClaimWith(NewClaim { name: key, .. }),
+            ) => {
                 need(user, Role::Write, key)?;
                 self.need_leases(user, op)
             }

@@ -287,7 +287,7 @@ fn operation(op: &Op<'_>) -> Operation {
     let of = |name, what: String| Operation { name, key: None, what: Some(what) };
     match op {
         Op::Key { key, only_if, write } => of_key(write.name(*only_if), key),
-        Op::Lock(LockOp::Claim { name, .. }) => of_key("lock", name),
+        Op::Lock(op @ (LockOp::Claim { .. } | LockOp::ClaimWith(_))) => of_key("lock", op.name()),
         Op::Lock(LockOp::Release { name, .. }) => of_key("unlock", name),
         Op::Lock(LockOp::Cache { prefix, .. }) => of_key("cache", prefix),
         Op::Lease(LeaseOp::Grant { ttl_ms }) => of("lease grant", format!("{ttl_ms} ms")),

@@ -273,7 +273,7 @@ pub(crate) fn reply_work(reply: &Reply) -> usize {
                 .map(|record| 4 * STEP_WORK + record.key.len() + record.value.len())
                 .sum(),
             Reply::Locks { claims, .. } => {
-                claims.iter().map(|claim| REQUEST_WORK + claim.name.len()).sum()
+                claims.iter().map(|claim| REQUEST_WORK + claim.name.len() + claim.value.len()).sum()
             }
             Reply::Leases { leases, .. } => leases.len() * REQUEST_WORK,
             Reply::Caller { user: Some(user), .. } => {

@@ -228,7 +228,11 @@ impl Node {
             {
                 self.not_leader()
             }
-            state => Reply::Claim { position: self.state.last_applied().index, state },
+            state => Reply::Claim {
+                position: self.state.last_applied().index,
+                state,
+                details: self.state.keyspace.locks.details(claim).cloned().unwrap_or_default(),
+            },
         }
     }
 
@@ -288,7 +292,7 @@ impl Node {
         let mut bytes = 0;
         while let Some(claim) = later.next_if(|_| bytes < self.replica.config.bounds.page_bytes_max)
         {
-            bytes += size_of::<LockClaim>() + HOLDER_LEN_MAX + claim.name.len();
+            bytes += size_of::<LockClaim>() + HOLDER_LEN_MAX + claim.name.len() + claim.value.len();
             holders.extend(keyspace.locks.holder(&ClaimId::new(&claim.name, claim.token)).cloned());
             claims.push(claim);
         }
@@ -352,7 +356,11 @@ impl Node {
                 let keys_len: usize = keys.iter().map(|key| KeyRecord::OVERHEAD + key.len()).sum();
                 REPLY_OVERHEAD + keys_len + self.values_len(keys).min(VALUES_LEN_MAX)
             }
-            Query::WaitLock { .. } | Query::WhoAmI | Query::WhoIs { .. } => REPLY_OVERHEAD,
+            Query::WaitLock { name, token, .. } => {
+                let details = self.state.keyspace.locks.details(&ClaimId::new(name, *token));
+                REPLY_OVERHEAD + details.map_or(0, |details| details.value.len())
+            }
+            Query::WhoAmI | Query::WhoIs { .. } => REPLY_OVERHEAD,
             Query::LeaseKeys { from: None, .. } => REPLY_OVERHEAD + size_of::<LeaseStatus>(),
             Query::Backup { .. } | Query::Base => limits::PAGE_BYTES_MAX,
             Query::Range { .. }

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::Continue;
 
-use wire::{Author, Command, LockOp, Op, SessionId, WriteId};
+use wire::{Author, Command, LockOp, NewClaim, Op, SessionId, WriteId};
 
 use super::write_path::Stop;
 use crate::new_cluster::old_holders::{RECOVERY, recovery_lease_without};
@@ -17,7 +17,8 @@ impl Node {
     /// If the lease has expired by then, the claim has no effect. Several claims for one lock do no
     /// harm, because they all end with the lease.
     pub(super) fn claim_for_old_holder(&mut self, op: &Op<'_>) -> ControlFlow<Stop> {
-        let Op::Lock(LockOp::Claim { name, .. }) = *op else { return Continue(()) };
+        let Op::Lock(lock) = op else { return Continue(()) };
+        let Some(NewClaim { name, .. }) = lock.as_claim() else { return Continue(()) };
         let Some(lease) = recovery_lease_without(&self.state.keyspace, name) else {
             return Continue(());
         };

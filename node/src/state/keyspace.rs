@@ -22,7 +22,7 @@ use wire::limits::{KEY_BYTES, VALUE_LEN_MAX};
 use wire::snapshot::{Generation, SavedKey};
 use wire::{
     ChangeKind, ClaimState, Condition, DecodedOp, Holder, KeyRecord, LeaseId, LeaseOp, LockClaim,
-    LockOp, NewLease, Op, Role, User, Write,
+    LockOp, NewClaim, NewLease, Op, Role, User, Write,
 };
 use writer::Writer;
 
@@ -286,16 +286,18 @@ impl Keyspace {
     /// Returns the lock claims that follow `after`, sorted by lock name and then by token.
     pub(crate) fn claims(&self, after: ClaimId, now_ms: u64) -> impl Iterator<Item = LockClaim> {
         self.assert_between_entries();
-        self.locks.list(after).map(move |Listed { name, token, lease, shared, held, cache }| {
-            LockClaim {
+        self.locks.list(after).map(
+            move |Listed { name, token, lease, shared, held, cache, details }| LockClaim {
                 name: name.to_vec(),
                 token,
                 shared,
                 held,
                 cache,
                 lease: self.leases.of_key(lease, now_ms),
-            }
-        })
+                slots: details.slots,
+                value: details.value.clone(),
+            },
+        )
     }
 
     /// Returns a key or lock name of the lease that the user may not write, if there is one. Each
@@ -529,16 +531,8 @@ impl Keyspace {
 
     fn change_lock(&mut self, index: Index, time_ms: u64, op: LockOp<'_>) -> WriteOutcome {
         match op {
-            LockOp::Claim { name, shared, lease } => {
-                let Some(lease) = self.leases.open(index, time_ms, lease) else {
-                    return WriteError::LeaseNotFound.into();
-                };
-                self.leases.add_reference(lease);
-                if self.locks.claim(name, index, lease, shared) {
-                    WriteOutcome::Done
-                } else {
-                    WriteOutcome::Waiting
-                }
+            LockOp::Claim { .. } | LockOp::ClaimWith(_) => {
+                self.claim(index, time_ms, &op.as_claim().expect("it is a claim"))
             }
             LockOp::Cache { prefix, shared, ttl_ms } => {
                 self.leases.grant(index, time_ms, ttl_ms, LeaseKind::Implicit);
@@ -550,6 +544,22 @@ impl Keyspace {
                 WriteOutcome::Done
             }
             LockOp::Release { .. } => WriteOutcome::ClaimNotFound,
+        }
+    }
+
+    /// Queues a client for a lock. A claim that is refused grants no lease.
+    fn claim(&mut self, index: Index, time_ms: u64, claim: &NewClaim<'_>) -> WriteOutcome {
+        if let Some(slots) = self.locks.other_slots(claim.name, claim.slots) {
+            return WriteOutcome::SlotsDiffer { slots };
+        }
+        let Some(lease) = self.leases.open(index, time_ms, claim.lease) else {
+            return WriteError::LeaseNotFound.into();
+        };
+        self.leases.add_reference(lease);
+        if self.locks.claim(claim.name, index, lease, claim.shared, claim.details()) {
+            WriteOutcome::Done
+        } else {
+            WriteOutcome::Waiting
         }
     }
 

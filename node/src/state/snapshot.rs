@@ -457,6 +457,10 @@ mod tests {
                 3,
                 &Op::Lock(wire::LockOp::Claim { name: name.as_bytes(), shared: n < 9, lease }),
             );
+            let slots = (n < 15).then_some(3);
+            let value = if n % 2 == 0 { name.as_bytes() } else { b"" };
+            let claim = wire::NewClaim { name: b"slots", shared: false, lease, slots, value };
+            state.write(50 + n, 4, &Op::Lock(claim.into()));
         }
         state
     }
@@ -506,6 +510,7 @@ mod tests {
         assert!(busy == quiet, "other bytes than without writers");
         let loaded = load(&busy, 1 << 20).unwrap();
         assert_eq!(loaded.content_digest(), digest);
+        assert_eq!(loaded.claims(), self::state().claims());
         assert_ne!(state.content_digest(), digest);
         assert_eq!(
             (loaded.members.formed(), loaded.members.saved_members()),

@@ -47,10 +47,12 @@ impl ListedLease {
 #[derive(Serialize)]
 pub struct ListedClaim<'a> {
     #[serde(flatten)]
-    name: Pair<'a>,
+    name_and_value: Pair<'a>,
     token: u64,
     held: bool,
     shared: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slots: Option<u32>,
     cache: bool,
     remaining_ms: u64,
     #[serde(flatten)]
@@ -61,11 +63,13 @@ pub struct ListedClaim<'a> {
 
 impl<'a> ListedClaim<'a> {
     pub fn new(claim: &'a LockClaim, holder: Holder) -> ListedClaim<'a> {
+        let value = Some(&claim.value[..]).filter(|value| !value.is_empty());
         ListedClaim {
-            name: Pair::new(&claim.name, None),
+            name_and_value: Pair::new(&claim.name, value),
             token: claim.token.0,
             held: claim.held,
             shared: claim.shared,
+            slots: claim.slots,
             cache: claim.cache,
             remaining_ms: claim.lease.remaining_ms,
             lease: claim.lease.lease.into(),

@@ -490,7 +490,7 @@ fn http_writes_are_authorised_and_audited_and_idempotency_keys_are_per_user() {
         ask(&app, line, "", "200").parse::<serde_json::Value>().expect("JSON")[name].take()
     };
     let lease = field("POST /leases?ttl=1h", "lease");
-    let claim = field("POST /locks/app/job?ttl=1h", "token");
+    let claim = field("POST /locks/app/job?ttl=1h&slots=2", "token");
     let txn =
         r#"{"checks":[{"key":"public/k","exists":true}],"else":[{"op":"get","key":"app/n"}]}"#;
     ask(&reader, "POST /txn", txn, "403");

@@ -83,6 +83,77 @@ fn a_lock_wait_that_times_out_names_the_holder() {
 }
 
 #[test]
+fn kvcli_lock_admits_as_many_holders_as_slots_and_lists_their_values() {
+    let cluster = Cluster::start(1);
+    let first = start(&cluster, &["pool", "--slots=2", "--value=a\tb"]);
+    let second = start(&cluster, &["pool", "--slots=2"]);
+    let try_lock = |options: &[&str]| {
+        cluster.kvcli([&["lock", "pool", "--wait=0s"], options, &["--", "true"]].concat())
+    };
+    try_lock(&["--slots=2"]).expect_code(1).expect_output(&["held by others", &first.1, &second.1]);
+    try_lock(&["--slots=3", "-E75"]).expect_code(1).expect_output(&["number of slots: 2"]);
+    let list = cluster.kvcli(["lock", "--list"]).expect_code(0).stdout;
+    let list = String::from_utf8(list).expect("text");
+    let cells = list.lines().map(|line| Vec::from_iter(line.split('\t')));
+    let cells = Vec::from_iter(cells.map(|cells| [cells[2], cells[3], cells[9]]));
+    assert_eq!(cells, [["held", "slots=2", "a\\tb"], ["held", "slots=2", ""]]);
+    cluster
+        .kvcli(["lock", "--list", "-o", "jsonl"])
+        .expect_stdout(&[r#""slots":2"#, r#""value":"a\tb""#]);
+
+    process::signal(&first.0, Signal::SIGTERM);
+    code(first.0);
+    try_lock(&["--slots=2"]).expect_code(0);
+    try_lock(&[]).expect_code(1);
+    try_lock(&["--shared"]).expect_code(1);
+    try_lock(&["--slots=0"]).expect_code(2);
+    try_lock(&["--slots=2", "--shared"]).expect_code(2);
+    try_lock(&["--value", &"v".repeat(1025)]).expect_code(6).expect_output(&["1024 bytes"]);
+    process::signal(&second.0, Signal::SIGTERM);
+    code(second.0);
+    try_lock(&["--slots=3"]).expect_code(0);
+}
+
+#[test]
+fn the_conflict_exit_code_tells_a_busy_lock_from_a_failed_command() {
+    let cluster = Cluster::start(1);
+    let clerk = cluster.clerk();
+    let _held = clerk.lock("busy").acquire(WAIT_MAX).expect("it is free");
+    let lock = |name, wait, code| cluster.kvcli(["lock", name, wait, "-E", code, "--", "false"]);
+    lock("busy", "--wait=0s", "75").expect_code(75).expect_output(&["held by others"]);
+    lock("busy", "--wait=50ms", "0").expect_code(0);
+    lock("free", "--wait=0s", "75").expect_code(1);
+    lock("free", "--wait=0s", "256").expect_code(2);
+}
+
+#[test]
+fn a_semaphore_keeps_its_holders_values_and_queue_when_all_nodes_restart() {
+    let mut cluster = Cluster::start(1);
+    let clerk = cluster.clerk();
+    let request = |slots| clerk.lock("pool").ttl(Duration::from_secs(3600)).slots(slots);
+    let first = request(2).value("first").acquire(Duration::ZERO).expect("a slot is free");
+    let _second = request(2).acquire(Duration::ZERO).expect("a slot is free");
+    assert!(matches!(request(2).acquire(Duration::ZERO), Err(ClerkError::LockHeld)));
+    assert!(matches!(request(3).acquire(WAIT_MAX), Err(ClerkError::SlotsDiffer { slots: 2, .. })));
+    assert!(matches!(request(0).acquire(WAIT_MAX), Err(ClerkError::Rejected { .. })));
+    let claims = || {
+        let claims = clerk.locks("pool").expect("it serves").into_iter();
+        Vec::from_iter(claims.map(|claim| (claim.held, claim.slots, claim.item.value)))
+    };
+    std::thread::scope(|scope| {
+        let third = request(2).value("third");
+        let third = scope.spawn(|| third.acquire(WAIT_MAX));
+        wait_until("it waits", WAIT_MAX, || claims().len() == 3);
+        cluster.kill(0);
+        cluster.start_node(0);
+        let expected = [(true, "first"), (true, ""), (false, "third")];
+        assert_eq!(claims(), expected.map(|(held, value)| (held, Some(2), Vec::from(value))));
+        first.release().expect("it was held");
+        assert!(third.join().expect("no panic").expect("a slot is free").is_held());
+    });
+}
+
+#[test]
 fn releasing_a_revoked_lock_does_not_affect_the_next_holder() {
     let cluster = Cluster::start(1);
     let clerk = cluster.clerk();

@@ -198,19 +198,12 @@ fn restore_and_recover_keep_locks_and_keep_log_positions_and_key_versions_increa
     let file = cluster.path().join("locked");
     let kvcli = programs::kvcli().display().to_string();
     let path = file.display().to_string();
+    let endpoints = cluster.endpoints();
+    let then = ["--", &kvcli, "--endpoints", &endpoints];
+    let lock = ["lock", "job", "--ttl=1h"];
+    let semaphore = ["lock", "pool", "--ttl=1h", "--slots=2", "--value=v"];
     cluster
-        .kvcli([
-            "lock",
-            "job",
-            "--ttl",
-            "1h",
-            "--",
-            &kvcli,
-            "--endpoints",
-            &cluster.endpoints(),
-            "backup",
-            &path,
-        ])
+        .kvcli([&lock[..], &then, &semaphore, &then, &["backup", &path]].concat())
         .expect_code(0);
     let dir = cluster.nodes[0].data_dir.clone();
     for step in ["restore", "restore", "recover", "restore"] {
@@ -238,6 +231,7 @@ fn restore_and_recover_keep_locks_and_keep_log_positions_and_key_versions_increa
             (&"job".into(), &true.into()),
             "{step}"
         );
+        assert_eq!((&listed[1]["slots"], &listed[1]["value"]), (&2.into(), &"v".into()), "{step}");
     }
 }
 

@@ -97,6 +97,8 @@ fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
     let lease = NewLease::Ttl { ttl_ms: 1 << 32 };
     let claim = Op::Lock(LockOp::Claim { name: &a, shared: false, lease });
     clerk.submit(claim.into(), WAIT_MAX).wait().expect("it is free");
+    let slot = wire::NewClaim { name: &d, shared: false, lease, slots: Some(2), value: &a };
+    clerk.submit(Op::Lock(slot.into()).into(), WAIT_MAX).wait().expect("it is free");
 }
 
 /// Runs `incr visits 3`, and returns its resume token.

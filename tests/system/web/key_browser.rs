@@ -102,6 +102,7 @@ fn browse_the_past_and_leases(cluster: &Cluster, browser: &mut Browser) {
     clerk.grant_lease_as(lease, hour).expect("a lease");
     clerk.put_leased("web/1", "up", lease).expect("a put");
     let _guard = clerk.lock(MARKUP).ttl(hour).acquire(WAIT_MAX).expect("the lock");
+    let _slot = clerk.lock("pool").slots(3).value("db:1").acquire(WAIT_MAX).expect("a slot");
     browser.click("Leases").click(&lease.to_string()).shows(&["web/1"]);
-    browser.click("Locks").shows(&[MARKUP, "held\texclusive", "\t127."]);
+    browser.click("Locks").shows(&[MARKUP, "held\texclusive", "\t127.", "slots=3", "db:1"]);
 }

@@ -89,5 +89,9 @@ encoded! {
         KeyReused = 15,
         /// The write with this idempotency key has run before, and its result is no longer kept.
         AlreadyRan = 16,
+        /// A claim asks for a semaphore without any slot, or for both slots and shared access.
+        Slots = 17,
+        /// The value of a claim is longer than `LOCK_VALUE_LEN_MAX`.
+        LockValueTooLong = 18,
     }
 }

@@ -73,7 +73,7 @@ impl<'a> DecodedOp<'a> {
     /// Returns the lowest feature level at which a cluster may use the operation.
     pub fn level(&self) -> u16 {
         let mut level = match self.op {
-            Op::Import(_) | Op::Archive(_) => LEVEL_0_5,
+            Op::Import(_) | Op::Archive(_) | Op::Lock(LockOp::ClaimWith(_)) => LEVEL_0_5,
             Op::User(
                 UserOp::Grant { role: Role::Backup, .. }
                 | UserOp::Revoke { role: Role::Backup, .. },
@@ -106,7 +106,7 @@ impl<'a> DecodedOp<'a> {
     pub fn leases(&self) -> BTreeSet<LeaseId> {
         let mut leases = BTreeSet::new();
         match self.op {
-            Op::Lock(LockOp::Claim { lease, .. }) => leases.extend(lease.existing()),
+            Op::Lock(op) => leases.extend(op.as_claim().and_then(|claim| claim.lease.existing())),
             Op::Lease(LeaseOp::Keep { lease } | LeaseOp::Revoke { lease }) => {
                 leases.extend([lease])
             }
@@ -124,7 +124,7 @@ impl<'a> DecodedOp<'a> {
         match self.op {
             Op::Key { write, .. } => write.traits().lease.is_some_and(is_new),
             Op::Lease(op) => matches!(op, LeaseOp::Grant { .. } | LeaseOp::GrantAs { .. }),
-            Op::Lock(op) => matches!(op, LockOp::Claim { .. } | LockOp::Cache { .. }),
+            Op::Lock(op) => !matches!(op, LockOp::Release { .. }),
             _ => self.txn().is_some_and(|txn| txn.all_steps().filter_map(Step::lease).any(is_new)),
         }
     }
@@ -134,6 +134,18 @@ impl<'a> DecodedOp<'a> {
 mod tests {
     use super::*;
     use crate::{OwnedOp, Write};
+
+    #[test]
+    fn a_claim_needs_level_7_only_with_slots_or_a_value() {
+        let level = |slots, value| {
+            let lease = NewLease::Ttl { ttl_ms: 100 };
+            let claim = crate::NewClaim { name: b"l", shared: false, lease, slots, value };
+            Op::Lock(claim.into()).decoded().level()
+        };
+        assert_eq!(level(None, b""), LEVEL_MIN);
+        assert_eq!(level(Some(1), b""), LEVEL_0_5);
+        assert_eq!(level(None, b"v"), LEVEL_0_5);
+    }
 
     #[test]
     fn a_list_of_versions_needs_level_7_alone_and_in_a_nested_transaction() {

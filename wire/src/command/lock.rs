@@ -1,5 +1,6 @@
 //! Named locks. A claim holds its lock or waits for it, and belongs to a lease. The claims of a
-//! lock are served in the order of the log.
+//! lock are served in the order of the log. A semaphore is a lock whose claims each ask for one of
+//! its slots.
 //!
 //! A client's cache is a claim, too, of all keys that begin with its name: nobody writes them
 //! before the claim is released or has expired.
@@ -7,9 +8,10 @@
 use raft::Index;
 
 use crate::client::reasons::RejectedReason;
+use crate::codec::{DecodeError, Elsewhere, Field, Reader};
 use crate::command::key::validate_key;
 use crate::command::lease::{KeyLease, NewLease};
-use crate::limits::{CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX};
+use crate::limits::{CACHE_PREFIX_LEN_MAX, CACHE_TTL_MS_MAX, LOCK_VALUE_LEN_MAX};
 
 encoded! {
     /// An operation that acquires or releases a lock, or reserves a key prefix for a client's
@@ -50,6 +52,37 @@ encoded! {
             /// `CACHE_TTL_MS_MAX`.
             ttl_ms: u64,
         } = 3,
+        /// Like `Claim`, with slots or a value. Level 7.
+        ClaimWith(NewClaim<'a>) = 4,
+    }
+
+    /// A request for a lock. It becomes a `LockOp::Claim` if that can express it, and otherwise a
+    /// `LockOp::ClaimWith`.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct NewClaim<'a> {
+        /// The name of the lock.
+        pub name: &'a [u8],
+        /// Whether other clients that also ask for shared access may hold the lock at the same
+        /// time.
+        pub shared: bool,
+        /// The lease whose expiry releases the lock, or removes the client from the lock's queue.
+        pub lease: NewLease,
+        /// For a semaphore: how many clients may hold it at once. It is at least 1, and rules out
+        /// `shared`.
+        pub slots: Option<u32>,
+        /// The value that lists show with the claim, at most `LOCK_VALUE_LEN_MAX` bytes. Empty: it
+        /// has none.
+        pub value: &'a [u8],
+    }
+
+    /// What a claim may have from level 7 on. The default is a claim of a plain lock, without a
+    /// value.
+    #[derive(Clone, Default, PartialEq, Eq, Debug)]
+    pub struct ClaimDetails {
+        /// For a semaphore: how many clients may hold it at once.
+        pub slots: Option<u32>,
+        /// The claim's value. Empty: it has none.
+        pub value: Vec<u8>,
     }
 
     /// The state of a claim: a client's place in a lock's queue, or a cache's reservation of a key
@@ -77,7 +110,7 @@ encoded! {
         pub name: Vec<u8>,
         /// The fencing token: the log index at which the client asked for the lock.
         pub token: Index,
-        /// Whether others may hold the lock at the same time.
+        /// Whether the client has asked for shared access. That is false for a semaphore.
         pub shared: bool,
         /// Whether the client holds the lock; otherwise it waits.
         pub held: bool,
@@ -86,6 +119,10 @@ encoded! {
         pub cache: bool,
         /// The lease whose expiry releases the lock, or removes the client from the lock's queue.
         pub lease: KeyLease,
+        /// For a semaphore: how many clients may hold it at once.
+        pub slots: Option<u32> as Elsewhere,
+        /// The value that the client has given, such as its address. Empty: it has given none.
+        pub value: Vec<u8> as Elsewhere,
     }
 }
 
@@ -94,21 +131,28 @@ impl<'a> LockOp<'a> {
     pub fn name(&self) -> &'a [u8] {
         match self {
             LockOp::Claim { name, .. }
+            | LockOp::ClaimWith(NewClaim { name, .. })
             | LockOp::Release { name, .. }
             | LockOp::Cache { prefix: name, .. } => name,
         }
     }
 
-    /// Returns the lease under which a `LockOp::Claim` asks for its lock, or `None` for other
-    /// operations.
-    pub fn lease(&self) -> Option<NewLease> {
-        if let LockOp::Claim { lease, .. } = self { Some(*lease) } else { None }
+    /// Returns the request of a `Claim` or `ClaimWith`, or `None` for other operations.
+    pub fn as_claim(&self) -> Option<NewClaim<'a>> {
+        match *self {
+            LockOp::Claim { name, shared, lease } => {
+                Some(NewClaim { name, shared, lease, slots: None, value: b"" })
+            }
+            LockOp::ClaimWith(claim) => Some(claim),
+            LockOp::Release { .. } | LockOp::Cache { .. } => None,
+        }
     }
 
     pub(crate) fn validate(&self) -> Result<(), RejectedReason> {
         validate_key(self.name())?;
         match *self {
             LockOp::Claim { lease, .. } => lease.validate(),
+            LockOp::ClaimWith(claim) => claim.validate(),
             LockOp::Cache { prefix, .. } if prefix.len() > CACHE_PREFIX_LEN_MAX => {
                 Err(RejectedReason::KeyTooLong)
             }
@@ -117,4 +161,58 @@ impl<'a> LockOp<'a> {
             LockOp::Release { .. } => Ok(()),
         }
     }
+}
+
+impl<'a> From<NewClaim<'a>> for LockOp<'a> {
+    fn from(claim: NewClaim<'a>) -> LockOp<'a> {
+        match claim {
+            NewClaim { name, shared, lease, slots: None, value: [] } => {
+                LockOp::Claim { name, shared, lease }
+            }
+            _ => LockOp::ClaimWith(claim),
+        }
+    }
+}
+
+impl NewClaim<'_> {
+    /// Returns the slots and a copy of the value.
+    pub fn details(&self) -> ClaimDetails {
+        ClaimDetails { slots: self.slots, value: self.value.to_vec() }
+    }
+
+    fn validate(&self) -> Result<(), RejectedReason> {
+        if self.slots.is_some_and(|slots| slots == 0 || self.shared) {
+            Err(RejectedReason::Slots)
+        } else if self.value.len() > LOCK_VALUE_LEN_MAX {
+            Err(RejectedReason::LockValueTooLong)
+        } else {
+            self.lease.validate()
+        }
+    }
+}
+
+/// Appends the `ClaimDetails` of each claim to an encoded `Reply::Locks`, unless no claim has any.
+/// They come last, where a client of version 0.4.0 ignores them.
+pub(crate) fn write_details(claims: &[LockClaim], out: &mut Vec<u8>) {
+    if claims.iter().any(|claim| claim.slots.is_some() || !claim.value.is_empty()) {
+        for claim in claims {
+            let details = ClaimDetails { slots: claim.slots, value: claim.value.clone() };
+            ClaimDetails::write(&details, out);
+        }
+    }
+}
+
+/// Completes the claims of a `Reply::Locks` with what [`write_details`] has appended to it.
+pub(crate) fn read_details(
+    claims: &mut [LockClaim],
+    reader: &mut Reader<'_>,
+) -> Result<(), DecodeError> {
+    if !reader.is_empty() {
+        for claim in claims {
+            let details = ClaimDetails::read(reader, "details")?;
+            claim.slots = details.slots;
+            claim.value = details.value;
+        }
+    }
+    Ok(())
 }

@@ -283,6 +283,7 @@ fn written() -> impl Strategy<Value = Written> {
             ClaimNotFound,
             UserUnchanged(UserError::LastAdmin),
             LeaseExists,
+            SlotsDiffer { slots: 3 },
         ])
     });
     (outcome, index()).prop_map(|(outcome, position)| Written { outcome, position })
@@ -302,9 +303,17 @@ fn key_lease() -> impl Strategy<Value = KeyLease> {
     (lease_id(), any::<u64>()).prop_map(|(lease, remaining_ms)| KeyLease { lease, remaining_ms })
 }
 
+fn claim_details() -> impl Strategy<Value = wire::ClaimDetails> {
+    let details = (any::<Option<u32>>(), bytes());
+    option::of(details.prop_map(|(slots, value)| wire::ClaimDetails { slots, value }))
+        .prop_map(Option::unwrap_or_default)
+}
+
 fn lock_claim() -> impl Strategy<Value = LockClaim> {
-    (bytes(), index(), any::<[bool; 3]>(), key_lease()).prop_map(
-        |(name, token, [shared, held, cache], lease)| LockClaim {
+    (bytes(), index(), any::<[bool; 3]>(), key_lease(), claim_details()).prop_map(
+        |(name, token, [shared, held, cache], lease, details)| LockClaim {
+            slots: details.slots,
+            value: details.value,
             name,
             token,
             shared,
@@ -434,6 +443,8 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
         UnreliableTime,
         KeyReused,
         AlreadyRan,
+        Slots,
+        LockValueTooLong,
     ]);
     prop_oneof![
         written().prop_map(Reply::Written),
@@ -482,9 +493,14 @@ pub(crate) fn reply() -> impl Strategy<Value = Reply> {
                 ClaimState::Waiting,
                 ClaimState::Ended,
                 ClaimState::Unwanted
-            ])
+            ]),
+            claim_details()
         )
-            .prop_map(|(position, state)| Reply::Claim { position, state }),
+            .prop_map(|(position, state, details)| Reply::Claim {
+                position,
+                state,
+                details
+            }),
         (index(), any::<bool>(), vec(lock_claim(), 0..4), holders(), any::<u64>()).prop_map(
             |(position, last, claims, holders, time_ms)| Reply::Locks {
                 position,
@@ -703,15 +719,15 @@ fn op() -> impl Strategy<Value = Op<'static>> {
             LeaseOp::Import { lease, ttl_ms },
         ])
     });
-    let lock = (slice(), any::<bool>(), new_lease(), index(), any::<u64>()).prop_flat_map(
-        |(name, shared, lease, token, ttl_ms)| {
+    let lock = (slice(), any::<bool>(), new_lease(), index(), any::<(u64, Option<u32>)>(), slice())
+        .prop_flat_map(|(name, shared, lease, token, (ttl_ms, slots), value)| {
             select(vec![
                 LockOp::Claim { name, shared, lease },
+                LockOp::ClaimWith(wire::NewClaim { name, shared, lease, slots, value }),
                 LockOp::Release { name, token },
                 LockOp::Cache { prefix: name, shared, ttl_ms },
             ])
-        },
-    );
+        });
     let user =
         (name(), role(), slice(), token_hash()).prop_flat_map(|(name, role, prefix, token)| {
             select(vec![

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use raft::Index;
 use wire::limits::ENDED_PER_ENTRY_MAX;
 use wire::{
-    Compare, Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp, NewLease, Op,
+    ClaimDetails, Compare, Condition, KeyLease, LeaseId, LeaseOp, LeaseStatus, LockClaim, LockOp,
+    NewClaim, NewLease, Op,
 };
 
 use crate::report::failure::must;
@@ -27,11 +28,12 @@ pub(crate) struct Leases {
 }
 
 /// A client's place in the queue of a lock, or a client cache's reservation of a key prefix.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 struct Claim {
     lease: LeaseId,
     shared: bool,
     cache: bool,
+    details: ClaimDetails,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -167,28 +169,47 @@ impl Leases {
     /// cache, or releases either.
     pub(crate) fn change_lock(&mut self, op: LockOp<'_>, index: Index, time_ms: u64) {
         match op {
-            LockOp::Claim { lease: NewLease::Existing { lease }, .. }
-                if !self.is_alive(lease, time_ms) => {}
             LockOp::Claim { name, shared, lease } => {
-                let lease = match lease {
-                    NewLease::Existing { lease } => lease,
-                    NewLease::Ttl { ttl_ms } => {
-                        self.grant(LeaseId::granted_at(index), ttl_ms, time_ms, Grant::Implicit);
-                        LeaseId::granted_at(index)
-                    }
-                };
-                self.claims.insert((name.to_vec(), index), Claim { lease, shared, cache: false });
+                let claim = NewClaim { name, shared, lease, slots: None, value: b"" };
+                self.queue(claim, index, time_ms);
             }
+            LockOp::ClaimWith(claim) => self.queue(claim, index, time_ms),
             LockOp::Cache { prefix, shared, ttl_ms } => {
                 let lease = LeaseId::granted_at(index);
                 self.grant(lease, ttl_ms, time_ms, Grant::Implicit);
-                self.claims.insert((prefix.to_vec(), index), Claim { lease, shared, cache: true });
+                self.claims.insert(
+                    (prefix.to_vec(), index),
+                    Claim { lease, shared, cache: true, details: ClaimDetails::default() },
+                );
             }
             LockOp::Release { name, token } => {
                 self.claims.remove(&(name.to_vec(), token));
                 self.end_unused();
             }
         }
+    }
+
+    fn queue(&mut self, claim: NewClaim<'_>, index: Index, time_ms: u64) {
+        let NewClaim { name, shared, lease, slots, value } = claim;
+        if slots.zip(self.slots(name)).is_some_and(|(asked, present)| asked != present) {
+            return;
+        }
+        let lease = match lease {
+            NewLease::Existing { lease } if !self.is_alive(lease, time_ms) => return,
+            NewLease::Existing { lease } => lease,
+            NewLease::Ttl { ttl_ms } => {
+                self.grant(LeaseId::granted_at(index), ttl_ms, time_ms, Grant::Implicit);
+                LeaseId::granted_at(index)
+            }
+        };
+        let details = ClaimDetails { slots, value: value.to_vec() };
+        self.claims.insert((name.to_vec(), index), Claim { lease, shared, cache: false, details });
+    }
+
+    /// Returns the number of slots for which the holders and waiters of the lock `name` have asked.
+    pub(crate) fn slots(&self, name: &[u8]) -> Option<u32> {
+        let mut own = self.claims.iter().filter(|((of, _), _)| of == name);
+        own.find_map(|(_, claim)| claim.details.slots)
     }
 
     /// Changes the leases as the recovery from a lost majority does, at `position` and `time_ms`.
@@ -227,7 +248,7 @@ impl Leases {
     pub(crate) fn check_new_claim(&self, op: LockOp<'_>, index: Index, time_ms: u64) {
         let last = self.recoveries.last().copied();
         let Some(recovery) = last.filter(|lease| self.is_alive(*lease, time_ms)) else { return };
-        if let LockOp::Claim { name, lease, .. } = op {
+        if let Some(NewClaim { name, lease, .. }) = op.as_claim() {
             must!(
                 lease.existing() == Some(recovery) || self.holds(name, index) != Some(true),
                 "a recovered cluster must not grant a lock while an unknown holder may work",
@@ -243,15 +264,20 @@ impl Leases {
     }
 
     /// Returns whether the client that queued for the lock `name` with `token` holds it, or `None`
-    /// if it is not in the queue. The holders are the first in the queue, or all in front of the
-    /// first exclusive request.
+    /// if it is not in the queue. A shared claim tolerates shared ones in front of it, and a claim
+    /// of a semaphore fewer of its kind than there are slots.
     pub(crate) fn holds(&self, name: &[u8], token: Index) -> Option<bool> {
         let claim = self.claims.get(&(name.to_vec(), token))?;
-        let mut before = self.claims.range((name.to_vec(), Index(0))..(name.to_vec(), token));
-        Some(
-            claim.cache
-                || before.all(|(_, before)| before.cache || (claim.shared && before.shared)),
-        )
+        let before = self.claims.range((name.to_vec(), Index(0))..(name.to_vec(), token));
+        let mut before = before.map(|(_, before)| before).filter(|before| !before.cache);
+        Some(match claim.details.slots {
+            _ if claim.cache => true,
+            Some(slots) => {
+                before.clone().count() < slots as usize
+                    && before.all(|before| before.details.slots.is_some())
+            }
+            None => before.all(|before| claim.shared && before.shared),
+        })
     }
 
     /// Returns whether a client cache's reservation of a prefix forbids this operation, for example
@@ -289,6 +315,8 @@ impl Leases {
             shared: claim.shared,
             cache: claim.cache,
             lease: KeyLease { lease: claim.lease, remaining_ms: 0 },
+            slots: claim.details.slots,
+            value: claim.details.value.clone(),
         };
         self.claims.iter().map(listed).collect()
     }
@@ -320,6 +348,19 @@ impl Leases {
             key_count: self.key_count(*id) as u64,
         };
         self.known.iter().map(status).collect()
+    }
+}
+
+/// Checks that no semaphore among the `claims` of a node has more holders than slots.
+pub(crate) fn check_slots(claims: &[LockClaim]) {
+    for queue in claims.chunk_by(|one, next| one.name == next.name) {
+        let holders = Vec::from_iter(queue.iter().filter(|claim| claim.held && !claim.cache));
+        let slots = holders.iter().filter_map(|claim| claim.slots).min();
+        must!(
+            slots.is_none_or(|slots| holders.len() <= slots as usize),
+            "a semaphore must not have more holders than slots",
+            "{holders:?}"
+        );
     }
 }
 

@@ -100,6 +100,7 @@ impl Ledger {
             digest,
             level: state.level().level,
         });
+        super::leases::check_slots(&state.claims());
         let before = self.leases().cloned().unwrap_or_default();
         let mut leases = before.clone();
         let time_ms = state.time_ms();
@@ -667,7 +668,9 @@ fn of(lease: LeaseId) -> KeyLease {
 pub(crate) fn own_ttl_ms(op: &Op<'_>) -> Option<u64> {
     match op {
         Op::Lock(
-            LockOp::Claim { lease: NewLease::Ttl { ttl_ms }, .. } | LockOp::Cache { ttl_ms, .. },
+            LockOp::Claim { lease: NewLease::Ttl { ttl_ms }, .. }
+            | LockOp::ClaimWith(wire::NewClaim { lease: NewLease::Ttl { ttl_ms }, .. })
+            | LockOp::Cache { ttl_ms, .. },
         ) => Some(*ttl_ms),
         _ => as_txn(op)?.all_steps().find_map(|step| match step.lease()? {
             NewLease::Ttl { ttl_ms } => Some(ttl_ms),

@@ -11,8 +11,8 @@ use wire::client::{WriteOutcome, Written};
 use wire::command::Command;
 use wire::limits::{VALUE_LEN_MAX, VALUES_LEN_MAX};
 use wire::{
-    ClaimState, Compare, Condition, LeaseId, LeaseOp, LockOp, Query, RejectedReason, Reply, Step,
-    Txn, Write, WriteError,
+    ClaimState, Compare, Condition, LeaseId, LeaseOp, Query, RejectedReason, Reply, Step, Txn,
+    Write, WriteError,
 };
 
 use crate::checks::ledger::{Ledger, SessionSeq, own_ttl_ms};
@@ -235,7 +235,7 @@ impl Judge<'_> {
         if let Some(wire::Op::Lease(LeaseOp::GrantAs { lease, .. })) = call.request.op() {
             self.generator.granted(lease);
         }
-        if matches!(call.request.op(), Some(wire::Op::Lock(LockOp::Claim { .. }))) {
+        if matches!(call.request.op(), Some(wire::Op::Lock(op)) if op.as_claim().is_some()) {
             self.generator.claimed(written.position);
         }
         for key in call.request.op().map(|op| op.keys()).unwrap_or_default() {
@@ -470,6 +470,16 @@ fn check_write(
     let changed = match (op, written.outcome) {
         (wire::Op::History(_) | wire::Op::Archive(_), _) => false,
         (wire::Op::Import(_), _) => unreachable!("no simulated client imports keys"),
+        (wire::Op::Lock(op), WriteOutcome::SlotsDiffer { slots }) => {
+            let present = ledger.leases_at(at).and_then(|leases| leases.slots(op.name()));
+            let asked = op.as_claim().and_then(|claim| claim.slots);
+            must!(
+                present == Some(slots) && asked.is_some_and(|asked| asked != slots),
+                "a reply must report what happened",
+                "{call} was told of {slots} slots, but the semaphore has {present:?}"
+            );
+            false
+        }
         (wire::Op::Lease(_) | wire::Op::Lock(_) | wire::Op::User(_), outcome) => {
             matches!(outcome, WriteOutcome::Done | WriteOutcome::Waiting)
         }

@@ -9,7 +9,9 @@ use fastrand::Rng;
 use node::Bounds;
 use raft::Index;
 use wire::limits::{KEY_LEN_MAX, VALUE_LEN_MAX};
-use wire::{Condition, LeaseId, LeaseOp, LockOp, NewLease, Op, OwnedOp, Query, TxnBuilder, Write};
+use wire::{
+    Condition, LeaseId, LeaseOp, LockOp, NewClaim, NewLease, Op, OwnedOp, Query, TxnBuilder, Write,
+};
 
 use crate::clients::bank::{self, Account};
 use crate::clients::contents::{COUNTER, long_len, word};
@@ -33,6 +35,8 @@ pub struct Workload {
     /// Requests per second of all clerks together, on average, regardless of faults.
     pub requests_per_s: u64,
     pub weights: Weights,
+    /// The usual number of slots of the workload's lock, if most clerks use it as a semaphore.
+    pub slots: Option<u32>,
     /// The number of keys that all clerks use.
     pub hot_keys: u64,
     /// The share of requests to keys that are used for a few requests only.
@@ -183,6 +187,7 @@ impl Workload {
             slowest_cache_permille: 950,
             requests_per_s: rng.u64(19..=25),
             weights,
+            slots: None,
             hot_keys: rng.u64(1..=6),
             short_lived,
             // Long values fill segments quickly, and on a full disk there is no space for the next
@@ -336,11 +341,23 @@ impl RequestGenerator {
         self.claims.drain(..self.claims.len().saturating_sub(CLAIMS_USED));
     }
 
-    fn lock(&self, lease: Option<LeaseId>, ttl_ms: u64, rng: &mut Rng) -> Request {
+    fn lock(
+        &self,
+        lease: Option<LeaseId>,
+        ttl_ms: u64,
+        slots: Option<u32>,
+        rng: &mut Rng,
+    ) -> Request {
         let Some(token) = self.claims.get(rng.usize(0..2 * CLAIMS_USED)).copied() else {
             let lease =
                 lease.filter(|_| rng.bool()).map_or(NewLease::Ttl { ttl_ms }, NewLease::from);
-            return Op::Lock(LockOp::Claim { name: LOCK, shared: rng.bool(), lease }).into();
+            let plain = NewClaim { name: LOCK, shared: rng.bool(), lease, slots: None, value: b"" };
+            let claim = slots.map_or(plain, |slots| match rng.u32(0..8) {
+                0 => NewClaim { value: b"plain", ..plain },
+                1 => NewClaim { shared: false, slots: Some(slots + 1), value: b"other", ..plain },
+                _ => NewClaim { shared: false, slots: Some(slots), ..plain },
+            });
+            return Op::Lock(claim.into()).into();
         };
         match rng.u32(0..3) {
             0 => Op::Lock(LockOp::Release { name: LOCK, token }).into(),
@@ -359,7 +376,7 @@ impl RequestGenerator {
         }
     }
 
-    fn lease(&self, rng: &mut Rng) -> Request {
+    fn lease(&self, workload: &Workload, rng: &mut Rng) -> Request {
         let key = leased_key(rng.u8(0..LEASED_KEYS));
         let ttl_ms = TTLS_MS[rng.usize(0..TTLS_MS.len())];
         let lease = self.leases.get(rng.usize(0..LEASES_USED)).copied();
@@ -377,7 +394,7 @@ impl RequestGenerator {
             .into(),
             (_, 11..14) => Request::Read(Query::get(key)),
             (_, 14) => OwnedOp::delete_prefix(LEASED).into(),
-            (_, 18..) => self.lock(lease, ttl_ms, rng),
+            (_, 18..) => self.lock(lease, ttl_ms, workload.slots, rng),
             (_, 15 | 16) => {
                 let mut transaction = TxnBuilder::default();
                 self.write_leased(&mut transaction, rng);
@@ -506,7 +523,7 @@ impl RequestGenerator {
                 rng,
             )
         } else if is(lease) {
-            self.lease(rng)
+            self.lease(workload, rng)
         } else if is(status) {
             Request::Status { address: Address::first(rng.usize(0..3)).for_clients() }
         } else if rng.bool() {

@@ -32,7 +32,7 @@ pub enum Profile {
     /// Mostly transfers between accounts, and reads of all accounts, with faults of all kinds.
     Bank,
     /// A service registry: mostly keys whose leases are renewed or expire, and clients that watch
-    /// them, with faults of all kinds.
+    /// them, with faults of all kinds. In half of the runs, the lock is a semaphore.
     Registry,
     /// Clients that cache the same few keys while others write them, with faults of all kinds.
     Caches,

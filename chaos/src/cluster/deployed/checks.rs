@@ -171,7 +171,7 @@ impl Deployed {
         };
         let mut driver = self.contact().driver(STATUS_TIMEOUT).map_err(cannot_ask)?;
         // Nobody renews or releases it, so it lasts for its TTL.
-        let mut lock = KeepAlive::lock(&name, false, LOCK_TTL);
+        let mut lock = KeepAlive::lock(&name, false, wire::ClaimDetails::default(), LOCK_TTL);
         self.monitor().await_for(3 * LOCK_TTL, || {
             driver
                 .keep_alive(&mut lock, LOCK_TTL / 5)

@@ -67,6 +67,7 @@ enum TracedOutcome {
     LeaseNotFound,
     Waiting,
     ClaimNotFound,
+    SlotsDiffer,
     Cached,
     Else,
 }
@@ -133,7 +134,7 @@ impl Applied {
             | TracedOutcome::Committed
             | TracedOutcome::Waiting
             | TracedOutcome::Else => {}
-            // The first seven ran and had no effect on any node; the others did not run.
+            // The first eight ran and had no effect on any node; the others did not run.
             TracedOutcome::ValueTooLong
             | TracedOutcome::NotANumber
             | TracedOutcome::Overflow
@@ -141,6 +142,7 @@ impl Applied {
             | TracedOutcome::WriteFailed
             | TracedOutcome::LeaseNotFound
             | TracedOutcome::ClaimNotFound
+            | TracedOutcome::SlotsDiffer
             | TracedOutcome::Cached
             | TracedOutcome::Repeated
             | TracedOutcome::Expired

@@ -1,18 +1,18 @@
-//! Checks the workload `locks`: one client at a time holds a lock, or several that share it, and no
-//! client loses a lock early.
+//! Checks the workload `locks`: one client at a time holds a lock, or several that share it, or as
+//! many as a semaphore has slots, and no client loses a lock early.
 //!
 //! A claim held its lock at the position of its token, if the lock was free, and at the position of
 //! every write that checked the token. In the order of the log the tokens must not fall; only
-//! shared claims may alternate. So a claim has ended once a later one holds the lock, unless both
-//! are shared.
+//! shared claims may alternate, and those of a semaphore. So a claim has ended once a later one
+//! holds the lock, unless the two can hold it together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::findings::Findings;
 use crate::exit::Exit;
 use crate::run::clients::events::{
-    Event, EventKind, Known, LockStep, VIOLATIONS_MAX, real_time_violation,
+    Event, EventKind, Known, LockMode, LockStep, VIOLATIONS_MAX, real_time_violation,
 };
 
 /// The numbers of acquisitions, renewals and refused writes that a run has checked.
@@ -20,6 +20,8 @@ use crate::run::clients::events::{
 pub(crate) struct Tested {
     /// The number of lock requests that were granted.
     held: usize,
+    /// The number of granted requests that were for a slot of a semaphore.
+    slots: usize,
     renewals: usize,
     /// The number of writes that were refused because the client had lost or released its lock.
     refused: usize,
@@ -27,11 +29,11 @@ pub(crate) struct Tested {
 
 impl fmt::Display for Tested {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tested { held, renewals, refused } = self;
+        let Tested { held, slots, renewals, refused } = self;
         write!(
             f,
-            "whether locks exclude other clients (acquired: {held}, renewals: {renewals}, \
-             refused writes of former holders: {refused})"
+            "whether locks exclude other clients (acquired: {held}, slots of a semaphore among \
+             them: {slots}, renewals: {renewals}, refused writes of former holders: {refused})"
         )
     }
 }
@@ -41,14 +43,17 @@ pub(crate) fn judge(events: &[Event], found: &mut Findings) -> Tested {
     let judge = Judge::new(events);
     let mut wrong: Vec<String> = real_time_violation(events).into_iter().collect();
     wrong.extend(judge.order());
+    wrong.extend(judge.excess_holders());
     wrong.extend(judge.uses_after_the_end());
     wrong.extend(judge.early_ends());
     wrong.truncate(VIOLATIONS_MAX);
     found.wrong(wrong);
     found.extend(Exit::Late, judge.starved_waiters());
     let count = |is: fn(&LockStep) -> bool| steps(events).filter(|(_, step, _)| is(step)).count();
+    let held = judge.claims.values().filter(|claim| claim.held.is_some());
     let tested = Tested {
-        held: judge.claims.values().filter(|claim| claim.held.is_some()).count(),
+        held: held.clone().count(),
+        slots: held.filter(|claim| matches!(claim.mode, LockMode::Slots(_))).count(),
         renewals: count(|step| matches!(step, LockStep::Renew { .. })),
         refused: count(|step| matches!(step, LockStep::Write { is_refused: true })),
     };
@@ -85,7 +90,7 @@ struct Holder<'e> {
 }
 
 struct Claim<'e> {
-    shared: bool,
+    mode: LockMode,
     /// The time before which the client's place in the lock's queue must not expire.
     until_ns: u64,
     /// The lock request or renewal whose TTL determines the earliest allowed expiry, `until_ns`.
@@ -104,21 +109,20 @@ fn note<'e>(first: &mut Option<&'e Event>, event: Option<&'e Event>) {
     *first = first.iter().copied().chain(event).min_by_key(|event| event.return_ns);
 }
 
-/// Returns the lock modes that conflict with the given one, where `true` is shared and `false` is
-/// exclusive.
-fn excluded_by(shared: bool) -> &'static [bool] {
-    if shared { &[false] } else { &[false, true] }
+/// Returns whether claims with these modes never hold a lock together.
+fn conflict(one: LockMode, other: LockMode) -> bool {
+    one != other || one == LockMode::Exclusive
 }
 
 impl<'e> Judge<'e> {
     fn new(events: &'e [Event]) -> Judge<'e> {
         let mut judge = Judge { events, claims: BTreeMap::new(), holders: BTreeMap::new() };
         for (id, step, event) in steps(events) {
-            if let LockStep::Claim { shared, until_ns, .. } = step {
+            if let LockStep::Claim { mode, until_ns, .. } = step {
                 judge.claims.insert(
                     id,
                     Claim {
-                        shared: *shared,
+                        mode: *mode,
                         until_ns: *until_ns,
                         renewal: event,
                         released_ns: None,
@@ -167,8 +171,8 @@ impl<'e> Judge<'e> {
     }
 
     /// Finds for each claim (a client's place in a lock's queue) the first event that proves that
-    /// it has expired or was released. A later claim holding the lock is such a proof, unless both
-    /// are shared.
+    /// it has expired or was released. A later claim holding the lock is such a proof, unless the
+    /// two can hold it together.
     fn find_ends(&mut self) {
         let known = Known::new(self.events);
         for ((lock, position), Holder { token, .. }) in &self.holders {
@@ -176,28 +180,28 @@ impl<'e> Judge<'e> {
                 note(&mut claim.held, Some(known.first(*position)));
             }
         }
-        // By lock and kind: the first event that shows that a later claim held the lock.
-        let mut later: BTreeMap<(&str, bool), Option<&Event>> = BTreeMap::new();
+        // By lock and mode: the first event that shows that a later claim held the lock.
+        let mut later: BTreeMap<&str, BTreeMap<LockMode, Option<&Event>>> = BTreeMap::new();
         for ((lock, _), claim) in self.claims.iter_mut().rev() {
-            for shared in excluded_by(claim.shared) {
-                note(&mut claim.ended, later.get(&(*lock, *shared)).copied().flatten());
+            let later = later.entry(lock).or_default();
+            for (mode, held) in &*later {
+                note(&mut claim.ended, held.filter(|_| conflict(claim.mode, *mode)));
             }
-            note(later.entry((lock, claim.shared)).or_default(), claim.held);
+            note(later.entry(claim.mode).or_default(), claim.held);
         }
     }
 
     /// Returns a violation for each fencing token that held a lock after a higher token did, unless
-    /// both held it in shared mode. Each token is reported once.
+    /// the two can hold it together. Each token is reported once.
     fn order(&self) -> impl Iterator<Item = String> {
         let mut wrong = BTreeMap::new();
-        let mut highest = BTreeMap::<(&str, bool), Holder<'_>>::new();
+        let mut highest = BTreeMap::<&str, BTreeMap<LockMode, Holder<'_>>>::new();
         for ((lock, position), Holder { token, event }) in &self.holders {
             let Some(claim) = self.claims.get(&(*lock, *token)) else { continue };
-            let mut others = excluded_by(claim.shared)
+            let highest = highest.entry(lock).or_default();
+            if let Some((_, Holder { token: later, event: other })) = highest
                 .iter()
-                .filter_map(|shared| highest.get(&(*lock, *shared)));
-            if let Some(Holder { token: later, event: other }) =
-                others.find(|other| *token < other.token)
+                .find(|(mode, other)| conflict(claim.mode, **mode) && *token < other.token)
             {
                 let why = || {
                     format!(
@@ -207,10 +211,36 @@ impl<'e> Judge<'e> {
                 };
                 wrong.entry((lock, token)).or_insert_with(why);
             }
-            let last =
-                highest.entry((lock, claim.shared)).or_insert(Holder { token: *token, event });
+            let last = highest.entry(claim.mode).or_insert(Holder { token: *token, event });
             if last.token < *token {
                 *last = Holder { token: *token, event };
+            }
+        }
+        wrong.into_values()
+    }
+
+    /// Returns a violation for each fencing token that held a semaphore while lower tokens had all
+    /// its slots. Each token is reported once.
+    ///
+    /// A lower token that holds the semaphore at a later position was in the queue all the time.
+    /// Since nobody is overtaken, it had a slot already.
+    fn excess_holders(&self) -> impl Iterator<Item = String> {
+        let mut wrong = BTreeMap::new();
+        // By lock: the tokens that were made by this position, and hold a slot then or later.
+        let mut lasting = BTreeMap::<&str, BTreeSet<u64>>::new();
+        for ((lock, position), Holder { token, event }) in self.holders.iter().rev() {
+            let claim = self.claims.get(&(*lock, *token));
+            let Some(LockMode::Slots(slots)) = claim.map(|claim| claim.mode) else { continue };
+            let lasting = lasting.entry(lock).or_default();
+            lasting.retain(|other| other <= position);
+            lasting.insert(*token);
+            let others = Vec::from_iter(lasting.range(..token));
+            if slots as usize <= others.len() {
+                let why = format!(
+                    "{lock}: token {token} held it at position {position} ({event}), although \
+                     tokens {others:?} had all its {slots} slots"
+                );
+                wrong.insert((lock, token), why);
             }
         }
         wrong.into_values()
@@ -273,7 +303,8 @@ mod tests {
     const RELEASE: LockStep = LockStep::Release { existed: Some(true) };
 
     fn claim(shared: bool, held: bool, until_ms: u64) -> LockStep {
-        LockStep::Claim { shared, held, until_ns: until_ms * 1_000_000 }
+        let mode = if shared { LockMode::Shared } else { LockMode::Exclusive };
+        LockStep::Claim { mode, held, until_ns: until_ms * 1_000_000 }
     }
 
     fn renew(until_ms: u64) -> LockStep {
@@ -323,7 +354,10 @@ mod tests {
     fn released_expired_and_shared_locks_are_no_violation() {
         let mut found = Findings::default();
         let tested = judge(&good(), &mut found);
-        assert_eq!((tested, found.all), (Tested { held: 4, renewals: 1, refused: 2 }, vec![]));
+        assert_eq!(
+            (tested, found.all),
+            (Tested { held: 4, slots: 0, renewals: 1, refused: 2 }, vec![])
+        );
     }
 
     /// Replaces or adds events in the correct run, and returns the checker's findings.
@@ -354,6 +388,30 @@ mod tests {
     fn an_exclusive_holder_alongside_a_shared_holder_is_a_violation() {
         let all = with([(9, step(4, 510, 13, 13, claim(false, false, 1_510)))]);
         assert!(all.contains("lock/0: token 12 held it at position 22"), "{all}");
+    }
+
+    /// Returns the findings for a run that goes on after the shared holders have expired: tokens 30
+    /// to 32 ask for one of two slots, and then these tokens write, in this order.
+    fn with_writers_under_two_slots(tokens: &[u64]) -> String {
+        let slot = LockStep::Claim { mode: LockMode::Slots(2), held: false, until_ns: 0 };
+        let claims = (30..33).map(|token| step(5, 2_000 + 2 * token, token, token, slot.clone()));
+        let write =
+            |(position, token): (u64, &u64)| step(5, 2_000 + 2 * position, position, *token, WRITE);
+        with(claims.chain((40..).zip(tokens).map(write)).map(|event| (NEW, event)))
+    }
+
+    #[test]
+    fn holders_of_a_semaphore_may_alternate_but_not_outnumber_its_slots() {
+        assert_eq!(with_writers_under_two_slots(&[31, 30, 31, 32, 30, 32]), "");
+        let all = with_writers_under_two_slots(&[30, 31, 32, 30, 31]);
+        assert!(all.starts_with("lock/0: token 32 held it at position 42"), "{all}");
+        assert!(all.ends_with("tokens [30, 31] had all its 2 slots"), "{all}");
+    }
+
+    #[test]
+    fn a_shared_holder_alongside_a_holder_of_a_slot_is_a_violation() {
+        let all = with_writers_under_two_slots(&[30, 13]);
+        assert!(all.contains("lock/0: token 13 held it at position 41"), "{all}");
     }
 
     #[test]

@@ -79,7 +79,7 @@ pub(crate) enum LockStep {
     /// The client has joined the lock's queue, and `held` says whether it got the lock at once. Its
     /// place must not expire before `until_ns`.
     Claim {
-        shared: bool,
+        mode: LockMode,
         held: bool,
         until_ns: u64,
     },
@@ -100,6 +100,16 @@ pub(crate) enum LockStep {
     },
     /// After the last fault the client has waited for a long time, and did not get the lock.
     GiveUp,
+}
+
+/// The way in which a client asks to hold a lock.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum LockMode {
+    Exclusive,
+    Shared,
+    /// One of this many slots of a semaphore.
+    Slots(u32),
 }
 
 /// A key after its last write, or a change of it.

@@ -1,14 +1,15 @@
 //! The workload `locks`: clients take a few locks in turns, and write a key under each. Some die
-//! with a lock. Others pause until they have lost it, and then write.
+//! with a lock. Others pause until they have lost it, and then write. One of the locks is mostly
+//! used as a semaphore.
 
 use std::time::{Duration, Instant};
 
 use clerk::ClerkError;
 use clerk::internal::{Answer, Driver, KeepAlive, adaptive_if_default};
-use wire::{Condition, TxnBuilder, Write, WriteOutcome, Written};
+use wire::{ClaimDetails, Condition, TxnBuilder, Write, WriteOutcome, Written};
 
 use super::Client;
-use crate::run::clients::events::{EventKind, LockStep};
+use crate::run::clients::events::{EventKind, LockMode, LockStep};
 use crate::run::clients::perform::now_ns;
 
 /// The prefix of the names of locks. A lock and the key that is written under it have the same
@@ -16,6 +17,8 @@ use crate::run::clients::perform::now_ns;
 const PREFIX: &str = "lock/";
 /// The number of locks, which is small so that most clients have to wait.
 const LOCKS: usize = 2;
+/// The number of slots of the first lock, when it is used as a semaphore.
+const SLOTS: u32 = 2;
 /// How long one request may wait for a lock. It is short, so that the client notices the end of the
 /// run.
 const WAIT: Duration = Duration::from_millis(500);
@@ -25,7 +28,7 @@ const LAST_WAIT_MAX: Duration = Duration::from_secs(30);
 
 struct Claim {
     name: String,
-    shared: bool,
+    mode: LockMode,
     /// Whether the checker has already been told that this lock request was granted.
     is_held: bool,
     lock: KeepAlive,
@@ -55,15 +58,32 @@ impl Client {
     /// Waits for a lock, works under it, and releases it. Returns `None` if the client simulates a
     /// crash while holding the lock, or could not join the lock's queue.
     fn take_lock(&mut self, clerk: &mut Driver) -> Result<Option<()>, String> {
-        let name = format!("{}{}", self.below_prefix(PREFIX), self.rng.usize(..LOCKS));
-        let shared = self.rng.u32(..3) == 0;
+        let number = self.rng.usize(..LOCKS);
+        let name = format!("{}{number}", self.below_prefix(PREFIX));
+        let mode = if number == 0 && self.rng.u32(..8) > 0 {
+            LockMode::Slots(SLOTS)
+        } else if self.rng.u32(..3) == 0 {
+            LockMode::Shared
+        } else {
+            LockMode::Exclusive
+        };
+        let slots = if let LockMode::Slots(slots) = mode { Some(slots) } else { None };
+        let details = ClaimDetails { slots, ..ClaimDetails::default() };
         let ttl_ms = self.rng.u64(500..1_500);
         let call_ns = now_ns(self.options.start);
-        let mut lock = KeepAlive::lock(&name, shared, Duration::from_millis(ttl_ms));
-        if let Err(error) = clerk.keep_alive(&mut lock, WAIT) {
-            return self.tolerate(&error).map(|()| None);
+        let mut lock = KeepAlive::lock(
+            &name,
+            mode == LockMode::Shared,
+            details,
+            Duration::from_millis(ttl_ms),
+        );
+        match clerk.keep_alive(&mut lock, WAIT) {
+            Ok(()) => {}
+            // A cluster below level 7 has no semaphores, but its other locks can be tested.
+            Err(ClerkError::Rejected { .. }) if slots.is_some() => return Ok(Some(())),
+            Err(error) => return self.tolerate(&error).map(|()| None),
         }
-        let mut claim = Claim { name, shared, is_held: false, lock };
+        let mut claim = Claim { name, mode, is_held: false, lock };
         self.tell_claim(call_ns, &mut claim)?;
         if self.wait_for_lock(clerk, &mut claim)? {
             self.write_under(clerk, &claim)?;
@@ -197,7 +217,7 @@ impl Client {
     fn tell_claim(&self, call_ns: u64, claim: &mut Claim) -> Result<(), String> {
         claim.is_held = claim.lock.is_held();
         let step = LockStep::Claim {
-            shared: claim.shared,
+            mode: claim.mode,
             held: claim.is_held,
             until_ns: self.until_ns(call_ns, &claim.lock),
         };

@@ -72,6 +72,7 @@ impl Ended {
             WriteOutcome::Failed { .. }
             | WriteOutcome::LeaseExists
             | WriteOutcome::ClaimNotFound
+            | WriteOutcome::SlotsDiffer { .. }
             | WriteOutcome::UserUnchanged(_) => {
                 return Ended::of(Outcome::Fail);
             }

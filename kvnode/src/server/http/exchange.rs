@@ -297,10 +297,10 @@ impl Exchange {
                 found(page.records.first(), page.position, &self.preconditions)
             }
             (HttpRequestKind::Write { subject, .. }, Reply::Written(written)) => {
-                outcomes::written(*subject, written, None)
+                outcomes::written(subject, written, None)
             }
             (HttpRequestKind::Write { subject, .. }, Reply::Transacted { written, reads }) => {
-                outcomes::written(*subject, written, reads.as_deref())
+                outcomes::written(subject, written, reads.as_deref())
             }
             (HttpRequestKind::Write { has_since: true, .. }, Reply::SessionExpired) => forgotten(),
             // These also settle an earlier attempt whose outcome was unknown.
@@ -308,8 +308,8 @@ impl Exchange {
                 _,
                 Reply::Rejected { reason: RejectedReason::KeyReused | RejectedReason::AlreadyRan },
             ) => refusal(reply),
-            (HttpRequestKind::Lock { token, .. }, Reply::Claim { position, state }) => {
-                outcomes::claim(*token, *state).with_position(*position)
+            (HttpRequestKind::Lock { token, .. }, Reply::Claim { position, state, details }) => {
+                outcomes::claim(*token, *state, details).with_position(*position)
             }
             (HttpRequestKind::Caller, Reply::Caller { user, enforced }) => {
                 lines::caller(user.as_ref(), *enforced, &mut body);

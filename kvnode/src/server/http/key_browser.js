@@ -234,10 +234,12 @@ async function leaseView({ id = "0" }) {
 }
 
 async function locksView() {
-  const titles = ["Name", "State", "Mode", "Token", "Left", "User", "Host", "Age"];
+  const titles = ["Name", "State", "Mode", "Token", "Left", "User", "Host", "Age", "Value"];
+  const mode = line => line.slots ? `slots=${line.slots}` : line.shared ? "shared" : "exclusive";
   const row = line => [element("span", brief(field(line, "key")), "data"),
     line.held ? element("span", line.cache ? "cached" : "held", "good") : "waiting",
-    line.shared ? "shared" : "exclusive", line.token, duration(line.remaining_ms), ...holder(line)];
+    mode(line), line.token, duration(line.remaining_ms), ...holder(line),
+    element("span", brief(field(line, "value")), "data")];
   const rows = each(await lines("/locks"), row);
   return [[element("h2", "Locks"), await table(titles, rows, "No locks that you may see.")]];
 }

@@ -15,11 +15,19 @@ pub(crate) struct List {
     /// The log position at which a listing of changes stops: that of the store's latest
     /// change when the first page was read.
     end: Option<Index>,
+    /// Whether a list of locks ends with the claims of its first name.
+    is_one_lock: bool,
 }
 
 impl List {
     pub(crate) fn new(query: Query, cut: usize) -> List {
-        List { query, cut, end: None }
+        List { query, cut, end: None, is_one_lock: false }
+    }
+
+    /// Returns the listing of the holders and waiters of the lock `name`.
+    pub(crate) fn of_lock(name: Vec<u8>) -> List {
+        let query = Query::Locks { from: name, after: Index(0) };
+        List { is_one_lock: true, ..List::new(query, usize::MAX) }
     }
 
     /// Writes one page of a listing as JSON lines. Returns its log position and, if more pages
@@ -70,11 +78,18 @@ impl List {
                     page.rest.clone().map(|from| Query::LeaseKeys { lease, from: Some(from) }),
                 )
             }
-            (_, Reply::Locks { position, last, claims, holders, time_ms }) => {
+            (
+                Query::Locks { from, .. },
+                Reply::Locks { position, last, claims, holders, time_ms },
+            ) => {
                 for (claim, holder) in claims.iter().zip(holders) {
-                    lines::claim(claim, holder, *time_ms, out);
+                    // A cache may have the lock's name as its prefix, but does not hold the lock.
+                    if !self.is_one_lock || claim.name == *from && !claim.cache {
+                        lines::claim(claim, holder, *time_ms, out);
+                    }
                 }
-                let end = claims.last().filter(|_| !last);
+                let end =
+                    claims.last().filter(|end| !last && (!self.is_one_lock || end.name == *from));
                 (
                     *position,
                     end.map(|end| Query::Locks { from: end.name.clone(), after: end.token }),
@@ -82,6 +97,6 @@ impl List {
             }
             _ => return None,
         };
-        Some((position, next.map(|query| List { query, cut, end })))
+        Some((position, next.map(|query| List { query, end, ..*self })))
     }
 }

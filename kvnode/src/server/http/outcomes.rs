@@ -1,17 +1,19 @@
 //! Builds the HTTP responses to writes that the cluster has executed, and to requests for the state
 //! of a lock.
 
-use documents::{Deleted, Granted, LeaseFields, TxnResult};
+use documents::{Deleted, Granted, LeaseFields, TxnResult, text_or_base64};
 use raft::Index;
 use serde::Serialize;
-use wire::{ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, Written};
+use wire::{
+    ClaimDetails, ClaimState, LeaseId, NewLease, RangePage, WriteError, WriteOutcome, Written,
+};
 
 use super::refusal::{no_such_key, no_such_lease, precondition_failed, too_long};
 use super::response::Response;
 use crate::server::compact_json;
 
 /// The kind of an HTTP write, which decides how its outcome is turned into a response.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Subject {
     Key {
         has_condition: bool,
@@ -19,23 +21,29 @@ pub(crate) enum Subject {
     Prefix,
     Txn,
     NewLease,
-    NewClaim(NewLease),
+    NewClaim(NewLease, ClaimDetails),
     /// A lease's renewal or revocation, or a lock's release. On success the response has no body.
     Other,
 }
 
 #[derive(Serialize)]
-struct Claim {
+struct Claim<'a> {
     held: bool,
     token: u64,
     #[serde(flatten)]
     lease: Option<LeaseFields>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slots: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: Option<String>,
 }
 
 /// Returns the HTTP response to an executed write. `reads` are the results of a transaction's
 /// reads. The response depends only on the arguments, so a retry gets the same one.
 pub(super) fn written(
-    subject: Subject,
+    subject: &Subject,
     written: &Written,
     reads: Option<&[RangePage]>,
 ) -> Response<'static> {
@@ -48,6 +56,7 @@ pub(super) fn written(
         }
         (_, WriteOutcome::Failed { error, .. }) => failed(error),
         (_, WriteOutcome::ClaimNotFound) => no_such_claim(),
+        (_, WriteOutcome::SlotsDiffer { slots }) => slots_differ(slots),
         (_, WriteOutcome::NotSwapped { version }) => precondition_failed(version),
         (_, WriteOutcome::Incremented { sum, .. }) => Response::text("200 OK", sum.to_string()),
         (Subject::Key { has_condition: false }, WriteOutcome::NotFound) => no_such_key(),
@@ -60,10 +69,10 @@ pub(super) fn written(
             let lease = LeaseId::granted_at(position).into();
             Response::json("200 OK", &Granted { lease, position: position.0 })
         }
-        (Subject::NewClaim(lease), _) => {
+        (Subject::NewClaim(lease, details), _) => {
             let lease = lease.existing().unwrap_or(LeaseId::granted_at(position));
             let held = outcome == WriteOutcome::Done;
-            Claim { held, token: position.0, lease: Some(lease.into()) }.response()
+            Claim { lease: Some(lease.into()), ..Claim::new(position, held, details) }.response()
         }
         _ => Response::new("204 No Content", Vec::new()),
     };
@@ -72,16 +81,22 @@ pub(super) fn written(
 
 /// Returns the response to `GET /locks/NAME` for the claim with the fencing token `token`: 200 if
 /// it holds the lock, 202 if it is waiting, and 404 if it has ended.
-pub(super) fn claim(token: Index, state: ClaimState) -> Response<'static> {
+pub(super) fn claim(token: Index, state: ClaimState, details: &ClaimDetails) -> Response<'static> {
     let held = match state {
         ClaimState::Held | ClaimState::Unwanted => true,
         ClaimState::Waiting => false,
         ClaimState::Ended => return no_such_claim(),
     };
-    Claim { held, token: token.0, lease: None }.response()
+    Claim::new(token, held, details).response()
 }
 
-impl Claim {
+impl<'a> Claim<'a> {
+    fn new(token: Index, held: bool, details: &'a ClaimDetails) -> Claim<'a> {
+        let (value, value_b64) = text_or_base64(&details.value);
+        let value = value.filter(|value| !value.is_empty());
+        Claim { held, token: token.0, lease: None, slots: details.slots, value, value_b64 }
+    }
+
     fn response(&self) -> Response<'static> {
         Response::json(if self.held { "200 OK" } else { "202 Accepted" }, self)
     }
@@ -104,6 +119,12 @@ fn failed(error: WriteError) -> Response<'static> {
         WriteError::LeaseNotFound => no_such_lease(),
         _ => too_long(),
     }
+}
+
+fn slots_differ(slots: u32) -> Response<'static> {
+    let message = format!("the holders and waiters of this semaphore have asked for slots={slots}");
+    let body = serde_json::json!({ "error": "slots_differ", "slots": slots, "message": message });
+    Response::json("409 Conflict", &body)
 }
 
 fn no_such_claim() -> Response<'static> {

@@ -61,9 +61,16 @@ pub(super) fn leases(query: &str) -> Result<Task, Response<'static>> {
     lines(Query::LeaseKeys { lease, from: Some(Vec::new()) }, None)
 }
 
-/// Handles `GET /locks`.
-pub(super) fn locks() -> Result<Task, Response<'static>> {
-    lines(Query::Locks { from: Vec::new(), after: Index(0) }, None)
+/// Handles `GET /locks`, which lists the claims of all locks, or with `?name=NAME` those of one.
+pub(super) fn locks(query: &str) -> Result<Task, Response<'static>> {
+    let [name] = parameters(query, ["name"])?;
+    let list = match name {
+        None => return lines(Query::Locks { from: Vec::new(), after: Index(0) }, None),
+        // An empty name may come from an unset variable.
+        Some(name) if name.is_empty() => return Err(bad("name a lock: /locks?name=NAME")),
+        Some(name) => List::of_lock(name),
+    };
+    Ok(Task::Request(HttpRequestKind::Lines(list)))
 }
 
 fn lines(query: Query, cut: Option<Vec<u8>>) -> Result<Task, Response<'static>> {

@@ -1,6 +1,8 @@
 //! Error responses.
 
-use wire::limits::{CHANGED_VALUES_LEN_MAX, KEYS_MAX, TRANSACTION_LEN_MAX, TXN_ITEMS_MAX};
+use wire::limits::{
+    CHANGED_VALUES_LEN_MAX, KEYS_MAX, LOCK_VALUE_LEN_MAX, TRANSACTION_LEN_MAX, TXN_ITEMS_MAX,
+};
 use wire::{BusyReason, RejectedReason, Reply};
 
 use super::response::Response;
@@ -104,6 +106,14 @@ pub(super) fn rejected(reason: RejectedReason) -> Response<'static> {
             "unknown: an earlier attempt with this Idempotency-Key has run, and its response is no \
              longer kept. This request will not run again: read the keys to find out what has \
              happened",
+        ),
+        RejectedReason::Slots => Response::text(
+            "400 Bad Request",
+            format!("slots is a number from 1 to {}, and cannot be combined with shared", u32::MAX),
+        ),
+        RejectedReason::LockValueTooLong => Response::text(
+            "413 Content Too Large",
+            format!("the value of a lock has at most {LOCK_VALUE_LEN_MAX} bytes"),
         ),
         RejectedReason::Ttl => {
             Response::text("400 Bad Request", "ttl is a time from 100ms to ten years")

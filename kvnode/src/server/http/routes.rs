@@ -42,10 +42,10 @@ pub(super) fn task(head: &Head<'_>, now: Index) -> Result<Task, Response<'static
         ("/locks/*", "DELETE") => writes::unlock(head, name),
         ("/locks/*", _) => Err(Response::not_allowed("GET, HEAD, POST, DELETE")),
 
-        ("/locks" | "/position" | "/whoami", "GET") if !head.query.is_empty() => {
+        ("/position" | "/whoami", "GET") if !head.query.is_empty() => {
             Err(bad("there are no parameters here"))
         }
-        ("/locks", "GET") => reads::locks(),
+        ("/locks", "GET") => reads::locks(head.query),
         ("/position", "GET") => Ok(Task::Request(HttpRequestKind::Position)),
         ("/whoami", "GET") => Ok(Task::Request(HttpRequestKind::Caller)),
         ("/watch", "GET") => reads::watch(head, now).map(Task::Request),

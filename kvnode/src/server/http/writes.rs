@@ -2,7 +2,7 @@
 //! to send.
 
 use documents::{TxnError, TxnRequest};
-use wire::{Condition, LeaseOp, LockOp, NewLease, Op, OwnedOp};
+use wire::{Condition, LeaseOp, LockOp, NewClaim, NewLease, Op, OwnedOp, RejectedReason};
 
 use super::Task;
 use super::head::Head;
@@ -19,7 +19,7 @@ use super::sessions::Idempotency;
 #[derive(Debug)]
 pub(crate) struct Write {
     action: Action,
-    pub(super) subject: Subject,
+    subject: Subject,
     pub(super) idempotency: Option<Idempotency>,
 }
 
@@ -29,6 +29,8 @@ enum Action {
     Key { key: Vec<u8>, verb: Verb, expected: Option<KeyCondition> },
     /// A transaction, which the request body contains as JSON.
     Txn,
+    /// A request for a lock. The request body is the claim's value.
+    Claim { name: Vec<u8>, shared: bool, lease: NewLease, slots: Option<u32> },
     /// An operation that the URL describes completely. The request body must be empty.
     Complete(OwnedOp),
 }
@@ -104,10 +106,14 @@ pub(super) fn renew_or_revoke(head: &Head<'_>, id: &[u8]) -> Result<Task, Respon
 
 /// Handles `POST /locks/NAME`, which takes a lock or joins its queue.
 pub(super) fn lock(head: &Head<'_>, name: Vec<u8>) -> Result<Task, Response<'static>> {
-    let [ttl, lease, shared, since] = parameters(head.query, ["ttl", "lease", "shared", "since"])?;
+    let [ttl, lease, shared, slots, since] =
+        parameters(head.query, ["ttl", "lease", "shared", "slots", "since"])?;
     let lease = new_lease(ttl, lease)?.ok_or_else(|| bad("a lock needs ?ttl=15s or ?lease=ID"))?;
-    let op = LockOp::Claim { name: &name, shared: flag("shared", shared)?, lease };
-    task(head, since, Subject::NewClaim(lease), Action::Complete(Op::Lock(op).into()))
+    let shared = flag("shared", shared)?;
+    let slots = slots
+        .map(|slots| number(&slots).ok_or_else(|| rejected(RejectedReason::Slots)))
+        .transpose()?;
+    task(head, since, Subject::Other, Action::Claim { name, shared, lease, slots })
 }
 
 /// Handles `DELETE /locks/NAME?token=N`, which releases a lock or leaves its queue.
@@ -152,6 +158,10 @@ impl Write {
                 return then(&Op::Key { key, only_if: expected, write });
             }
             Action::Txn => &parse_txn(body)?,
+            Action::Claim { ref name, shared, lease, slots } => {
+                let claim = NewClaim { name, shared, lease, slots, value: body };
+                &OwnedOp::from(Op::Lock(claim.into()))
+            }
             Action::Complete(_) if !body.is_empty() => {
                 return Err(bad("this request takes no body: put its parameters into the URL"));
             }
@@ -159,6 +169,17 @@ impl Write {
         };
         owned.validate().map_err(rejected)?;
         then(&owned.borrow().expect("it is valid"))
+    }
+
+    /// Returns what the response needs to know about `op`, the operation of this write. For a claim
+    /// that depends on the request's body.
+    pub(super) fn subject(&self, op: &Op<'_>) -> Subject {
+        match op {
+            Op::Lock(op) if let Some(claim) = op.as_claim() => {
+                Subject::NewClaim(claim.lease, claim.details())
+            }
+            _ => self.subject.clone(),
+        }
     }
 
     /// Returns whether the body is parsed or hashed, which takes much longer than reading it.

@@ -46,7 +46,10 @@ impl Keyspace {
     /// make the estimate wrong, for example by deleting the keys that `op` was going to free.
     pub(crate) fn growth(&self, op: &DecodedOp<'_>) -> Growth {
         let mut bytes_max = match op.op() {
-            Op::Lock(lock) => LEASE_BYTES + claim_bytes(lock.name()),
+            Op::Lock(lock) if let Some(claim) = lock.as_claim() => {
+                LEASE_BYTES + claim_bytes(claim.name, claim.slots, claim.value)
+            }
+            Op::Lock(lock) => LEASE_BYTES + claim_bytes(lock.name(), None, b""),
             Op::Lease(LeaseOp::Keep { .. } | LeaseOp::Revoke { .. }) => 0,
             Op::Lease(_) => LEASE_BYTES,
             _ => 0,

@@ -88,6 +88,8 @@ fn a_retry_of_any_write_with_its_idempotency_key_gets_the_first_response_and_cha
         (&format!("POST /leases/{lease}"), "", 204),
         (&format!("DELETE /leases/{lease}"), "", 204),
         ("POST /locks/held?ttl=1h", "", 202),
+        ("POST /locks/pool?ttl=1h&slots=1", "mine", 200),
+        ("POST /locks/pool?ttl=1h&slots=2", "", 409),
         (&format!("DELETE /locks/held?token={token}"), "", 204),
     ];
     let keyed = |number: usize| format!("Idempotency-Key: {number}\r\n");
@@ -232,6 +234,61 @@ fn a_waiting_http_client_gets_the_lock_when_it_is_released_and_the_old_token_is_
 }
 
 #[test]
+fn a_semaphore_over_http_admits_as_many_holders_as_slots_and_refuses_another_number() {
+    let mut host = Host::start();
+    let [first, _, third] = [200, 200, 202].map(|status| {
+        let mut claim = host.ask("POST /locks/pool?ttl=1h&slots=2").expect(status).json();
+        assert_eq!(claim["slots"], 2);
+        claim["token"].take()
+    });
+    let refused = host.ask("POST /locks/pool?ttl=1h&slots=3").expect(409).json();
+    assert_eq!([&refused["error"], &refused["slots"]], [&json!("slots_differ"), &json!(2)]);
+    for list in ["GET /locks", "GET /leases"] {
+        assert_eq!(host.ask(list).body.lines().count(), 3, "{list}");
+    }
+
+    let fenced = |token: &Value| json!({"checks": [{"key": "pool", "locked_by": token}]});
+    host.txn(fenced(&third)).expect(412);
+    let mut waiting = host.connect();
+    let request = format!("GET /locks/pool?token={third}&wait=1h HTTP/1.0\r\n\r\n");
+    host.send(&mut waiting, request.as_bytes());
+    host.ask(&format!("GET /locks/pool?token={third}")).expect(202);
+    host.ask(&format!("DELETE /locks/pool?token={first}")).expect(204);
+    assert!(host.read_to_end(waiting).contains(r#"{"held":true,"#));
+    host.txn(fenced(&third)).expect(200);
+    host.txn(fenced(&first)).expect(412);
+    host.ask("POST /locks/pool?ttl=1h").expect(202);
+}
+
+#[test]
+fn the_value_of_a_lock_is_in_every_document_of_its_claim_and_in_the_list_of_its_name() {
+    let mut host = Host::start();
+    for other in ["lead", "leader2"] {
+        let claim = host.ask(&format!("POST /locks/{other}?ttl=1h")).expect(200).json();
+        assert_eq!([claim.get("value"), claim.get("slots")], [None; 2]);
+    }
+    let claim = host.ask_with("POST /locks/leader?ttl=1h", "", "a:80").expect(200).json();
+    let state = host.ask(&format!("GET /locks/leader?token={}", claim["token"])).json();
+    let listed = host.ask("GET /locks?name=leader").json();
+    assert_eq!([&claim["value"], &state["value"], &listed["value"]], ["a:80"; 3]);
+    assert_eq!(host.ask("GET /locks?name=leade").expect(200).body, "");
+}
+
+#[test]
+fn the_list_of_one_lock_has_all_its_claims_even_if_they_fill_several_pages() {
+    let mut host = Host::start();
+    let value = &[b'v'; wire::limits::LOCK_VALUE_LEN_MAX];
+    let count = node::limits::PAGE_BYTES_MAX / value.len() + 1;
+    let lease = wire::NewLease::Ttl { ttl_ms: 3_600_000 };
+    for name in [b"a", b"b"] {
+        let claim = wire::NewClaim { name, shared: false, lease, slots: Some(7), value };
+        host.write_natively(Op::Lock(claim.into()), count as u64);
+    }
+    let body = host.ask("GET /locks?name=a").expect(200).body;
+    assert_eq!((body.lines().count(), body.matches(r#""held":true"#).count()), (count, 7));
+}
+
+#[test]
 fn a_watch_of_one_key_reports_only_that_key_when_a_prefix_delete_removes_several() {
     let mut host = Host::start();
     for key in ["a", "ab", "b"] {
@@ -272,7 +329,12 @@ fn an_invalid_write_gets_an_error_that_says_what_is_wrong_and_is_not_executed() 
         ("POST /leases?ttl=1ms", "", "", 400, "100ms"),
         ("POST /leases/0", "", "", 400, "positive"),
         ("POST /locks/a", "", "", 400, "?ttl="),
-        ("POST /locks/a?ttl=1s", "", "shared", 400, "no body"),
+        ("POST /leases?ttl=1s", "", "shared", 400, "no body"),
+        ("POST /locks/a?ttl=1s&slots=0", "", "", 400, "from 1"),
+        ("POST /locks/a?ttl=1s&slots=4294967296", "", "", 400, "from 1"),
+        ("POST /locks/a?ttl=1s&slots=2&shared", "", "", 400, "combined with shared"),
+        ("POST /locks/a?ttl=1s", "", &"v".repeat(1025), 413, "at most 1024 bytes"),
+        ("GET /locks?name=", "", "", 400, "name a lock"),
         ("DELETE /locks/a", "", "", 400, "token"),
         ("POST /txn", "", "{\n\"writes\": [1]}", 400, "line 2 column 12"),
         ("POST /txn", "", "{}", 400, "empty"),
