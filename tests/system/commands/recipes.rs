@@ -79,6 +79,17 @@ fn an_idle_consumer_of_the_queue_recipe_takes_over_the_job_of_a_dead_one() {
 }
 
 #[test]
+fn the_semaphore_recipe_runs_every_job_and_at_most_three_at_once() {
+    let text = run("At most three at once", "true");
+    let mut running = 0;
+    for line in text.lines() {
+        running += if line.starts_with("start") { 1 } else { -1 };
+        assert!(running <= 3, "{text}");
+    }
+    assert_eq!((text.lines().count(), running), (12, 0), "{text}");
+}
+
+#[test]
 fn the_git_recipe_finds_a_difference_and_pushes_it() {
     assert_eq!(
         run("Configuration from git", "kvcli push config app/ --dry-run"),
