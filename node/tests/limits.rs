@@ -373,6 +373,11 @@ fn a_full_store_still_accepts_overwrites_moves_and_some_locks_after_a_flood_of_l
 #[test]
 fn the_values_of_locks_count_against_the_reserve_of_a_full_store() {
     let mut node = SingleNode::full();
+    while node.node.state().level().level < wire::LEVEL_0_5 {
+        node.now_us += TICK_US;
+        node.node.tick(1, node.now_us);
+        node.drive();
+    }
     let value = &[0; wire::limits::LOCK_VALUE_LEN_MAX];
     let claim = wire::NewClaim { name: b"job", shared: false, lease: HOUR, slots: Some(9), value };
     let lock_count = (0..1000).take_while(|_| node.accepts(Op::Lock(claim.into()))).count();

@@ -367,7 +367,7 @@ fn a_crowded_semaphore_has_no_more_holders_than_slots() {
     let kill = "[[fault]]\nat = \"3s\"\nfor = \"1s\"\ninject = \"kill leader\"\n";
     std::fs::write(&scenario, kill).expect("a file");
     let scenario = scenario.to_str().expect("text");
-    let flags = ["--nodes=3", "--time=12s", "--clients=24", "--rate=100", "--workload=locks"];
+    let flags = ["--nodes=3", "--time=12s", "--clients=24", "--rate=400", "--workload=locks"];
     expect_pass(dir.path(), &[&[scenario], &flags[..]].concat());
     let events = std::fs::read_to_string(dir.path().join("latest/locks.jsonl")).expect("a file");
     assert!(events.matches(r#"{"slots":2}"#).count() > 2, "{events}");

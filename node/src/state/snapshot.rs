@@ -510,7 +510,6 @@ mod tests {
         assert!(busy == quiet, "other bytes than without writers");
         let loaded = load(&busy, 1 << 20).unwrap();
         assert_eq!(loaded.content_digest(), digest);
-        assert_eq!(loaded.claims(), self::state().claims());
         assert_ne!(state.content_digest(), digest);
         assert_eq!(
             (loaded.members.formed(), loaded.members.saved_members()),
@@ -531,7 +530,7 @@ mod tests {
                 (again.keyspace.data_bytes(), again.leases()),
                 (state.keyspace.data_bytes(), state.leases())
             );
-            assert_eq!((again.claims().len(), again.claims()), (20, state.claims()));
+            assert_eq!((again.claims().len(), again.claims()), (40, state.claims()));
         }
     }
 

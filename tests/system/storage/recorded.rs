@@ -68,7 +68,7 @@ fn act_as_admin(cluster: &mut Cluster, version: &Path) {
     cluster.kvcli_args = vec![format!("--token-file={}/root.token", version.display())];
 }
 
-/// Makes keys, leases, a lock and a user, all named after `name`.
+/// Makes keys, leases, locks and a user, all named after `name`.
 fn write_all_kinds(cluster: &Cluster, version: &Path, name: &str) {
     let commands = "user add @; user grant @ write @/; user grant @ read all/; \
         user revoke @ read all/; put @/a 1; append @/a \nmore; put @/b replaced; \
@@ -283,7 +283,10 @@ fn stored_data_of_every_version_is_still_readable() {
         assert!(!printed.contains("unreadable"), "{printed}");
 
         start_and_compare(&mut cluster, &version, &dump);
-        assert_eq!(run(&cluster, "lock --list").lines().count(), 2);
+        let locks = run(&cluster, "lock --list");
+        let has_semaphores = !version.ends_with("0.3.0") && !version.ends_with("0.4.0");
+        let counts = ["\texclusive\t", "\tslots=2\t"].map(|kind| locks.matches(kind).count());
+        assert_eq!(counts, [2, if has_semaphores { 2 } else { 0 }], "{locks}");
         assert!(run(&cluster, "history snapshot/b").contains("replaced"));
         // The node still knows that this write has run.
         let token = std::fs::read_to_string(version.join("token")).expect("a token");

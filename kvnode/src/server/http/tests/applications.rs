@@ -280,6 +280,8 @@ fn the_list_of_one_lock_has_all_its_claims_even_if_they_fill_several_pages() {
     let value = &[b'v'; wire::limits::LOCK_VALUE_LEN_MAX];
     let count = node::limits::PAGE_BYTES_MAX / value.len() + 1;
     let lease = wire::NewLease::Ttl { ttl_ms: 3_600_000 };
+    // Unlike `write_natively`, HTTP waits until the new cluster has reached level 7.
+    host.ask("POST /locks/c?ttl=1h&slots=1").expect(200);
     for name in [b"a", b"b"] {
         let claim = wire::NewClaim { name, shared: false, lease, slots: Some(7), value };
         host.write_natively(Op::Lock(claim.into()), count as u64);
