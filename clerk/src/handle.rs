@@ -279,6 +279,15 @@ impl Clerk {
         /// [`ClerkError::Overflow`] if the sum is not.
         pub fn incr(&self, key: impl AsRef<[u8]>, amount: i64) -> Result<Incremented, ClerkError>;
 
+        /// Lets `key` expire after `ttl`, and keeps its value. The key leaves its present lease,
+        /// whose other keys are not affected.
+        ///
+        /// # Errors
+        /// [`ClerkError::KeyNotFound`] if the key does not exist. [`ClerkError::Rejected`] if the
+        /// cluster is below level 7, or the TTL is not valid for
+        /// [`grant_lease`](Self::grant_lease).
+        pub fn expire(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<Stored, ClerkError>;
+
         /// Deletes `key`.
         ///
         /// # Errors
@@ -429,6 +438,16 @@ impl AsyncClerk {
             }
             _ => Err(ClerkError::unknown(None)),
         }
+    }
+
+    /// Lets `key` expire after `ttl`, and keeps its value.
+    ///
+    /// # Errors
+    /// As for [`Clerk::expire`].
+    pub async fn expire(&self, key: impl AsRef<[u8]>, ttl: Duration) -> Result<Stored, ClerkError> {
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let write = wire::Write::Expire { ttl_ms };
+        self.write(Op::Key { key: key.as_ref(), only_if: None, write }).await.map(Stored::of)
     }
 
     /// Deletes `key`.

@@ -451,23 +451,23 @@ impl Keyspace {
     fn write_key(&mut self, key: &[u8], write: &Write<'_>) -> Result<WriteOutcome, WriteError> {
         let Moment { position: index, time_ms } = self.now;
         let effect = self.effect_on(key, write, time_ms)?;
-        let named = write.traits().lease.and_then(|lease| self.leases.open(index, time_ms, lease));
-        let mut store =
-            |kind, bytes: &[u8], kept| self.write(index, kind, key, bytes, named.or(kept));
+        let open_named = || self.leases.open(index, time_ms, write.traits().lease?);
+        let lease = effect.kept_lease().or_else(open_named);
+        let mut store = |kind, bytes: &[u8]| self.write(index, kind, key, bytes, lease);
         Ok(match effect {
-            Effect::Put { value, kept_lease } => {
-                WriteOutcome::Stored { version: store(ChangeKind::Put, &value, kept_lease) }
+            Effect::Put { value, .. } => {
+                WriteOutcome::Stored { version: store(ChangeKind::Put, &value) }
             }
-            Effect::PutNumber { number, kept_lease } => {
-                let version = store(ChangeKind::Put, number.to_string().as_bytes(), kept_lease);
+            Effect::PutNumber { number, .. } => {
+                let version = store(ChangeKind::Put, number.to_string().as_bytes());
                 WriteOutcome::Incremented { sum: number, version }
             }
-            Effect::Append { added, kept_lease, .. } => {
-                WriteOutcome::Stored { version: store(ChangeKind::Append, added, kept_lease) }
+            Effect::Append { added, .. } => {
+                WriteOutcome::Stored { version: store(ChangeKind::Append, added) }
             }
-            Effect::Rewrite { kept_lease, .. } => {
+            Effect::Rewrite { .. } => {
                 let value = self.checked(key).map_or(Vec::new(), |old| old.value.to_vec());
-                let version = self.write(index, ChangeKind::Put, key, &value, named.or(kept_lease));
+                let version = self.write(index, ChangeKind::Put, key, &value, lease);
                 WriteOutcome::Stored { version }
             }
             Effect::Delete => match self.remove(key, ChangeKind::Delete) {
@@ -488,7 +488,7 @@ impl Keyspace {
         let old = match write {
             _ if !write.traits().reads_old => None,
             // Their effects do not depend on the old bytes, which would take long to check.
-            Write::Append { .. } | Write::Update { .. } => self.map.get(key),
+            Write::Append { .. } | Write::Update { .. } | Write::Expire { .. } => self.map.get(key),
             _ => self.checked(key),
         };
         let effect = effect(write, old)?;

@@ -148,6 +148,14 @@ mod tests {
     }
 
     #[test]
+    fn the_writes_that_give_a_ttl_to_an_existing_key_need_level_7_and_a_valid_ttl() {
+        for write in [Write::Expire { ttl_ms: 1 }, Write::IncrWithTtl { amount: 1, ttl_ms: 1 }] {
+            let op = Op::Key { key: b"k", only_if: None, write }.decoded();
+            assert_eq!((op.level(), op.validate()), (LEVEL_0_5, Err(RejectedReason::Ttl)));
+        }
+    }
+
+    #[test]
     fn a_list_of_versions_needs_level_7_alone_and_in_a_nested_transaction() {
         let condition = Condition::Versions { list: &[0; 8], excluded: true };
         let alone = Op::Key { key: b"k", only_if: Some(condition), write: Write::Delete };

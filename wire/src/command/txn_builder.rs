@@ -118,7 +118,10 @@ mod tests {
             txn.compares.push(Compare::Key { key: b"k", condition });
         }
         let keys = Vec::from_iter(0..=u8::MAX);
-        for (key, write) in keys.chunks(1).zip(Write::kinds()) {
+        for (key, mut write) in keys.chunks(1).zip(Write::kinds()) {
+            if let Write::Expire { ttl_ms } | Write::IncrWithTtl { ttl_ms, .. } = &mut write {
+                *ttl_ms = crate::limits::TTL_MS_MIN;
+            }
             builder.write(key, write);
             txn.then.push(Step::Write { key, write });
         }

@@ -6,7 +6,7 @@ use raft::Index;
 
 use crate::codec::{Field, one_of_each};
 use crate::limits::VALUE_LEN_MAX;
-use crate::{LEVEL_MIN, LeaseId, NewLease, RejectedReason};
+use crate::{LEVEL_0_5, LEVEL_MIN, LeaseId, NewLease, RejectedReason};
 
 encoded! {
     /// A change to make to one key.
@@ -41,6 +41,19 @@ encoded! {
             /// present one.
             lease: Option<Option<LeaseId>>,
         } = 5,
+        /// Moves the key to a new lease, and keeps its value. The key must exist, and the other
+        /// keys of its old lease are not affected. It needs level 7.
+        Expire {
+            /// The TTL of the new lease, in milliseconds.
+            ttl_ms: u64,
+        } = 6,
+        /// An `Incr` that also gives the key a new lease, unless it has one. It needs level 7.
+        IncrWithTtl {
+            /// The number to add.
+            amount: i64,
+            /// The TTL of the new lease, in milliseconds.
+            ttl_ms: u64,
+        } = 7,
     }
 
     /// A condition that a key must meet for a write or a transaction to take effect.
@@ -86,7 +99,7 @@ pub struct Traits<'a> {
     pub reads_old: bool,
     /// Whether the write always removes its key. Such a write is accepted when memory is full.
     pub deletes: bool,
-    /// The lease that the write gives to its key.
+    /// The lease that the write gives to its key, unless its effect keeps the present one.
     pub lease: Option<NewLease>,
     /// The value that the write stores or appends.
     pub value: Option<&'a [u8]>,
@@ -122,6 +135,16 @@ impl<'a> Write<'a> {
                 let lease = lease.flatten().map(NewLease::from);
                 Traits { reads_old: true, lease, value, ..at_level(LEVEL_MIN, "put") }
             }
+            Write::Expire { ttl_ms } => Traits {
+                reads_old: true,
+                lease: Some(NewLease::Ttl { ttl_ms }),
+                ..at_level(LEVEL_0_5, "expire")
+            },
+            Write::IncrWithTtl { amount, ttl_ms } => Traits {
+                level: LEVEL_0_5,
+                lease: Some(NewLease::Ttl { ttl_ms }),
+                ..Write::Incr { amount }.traits()
+            },
         }
     }
 

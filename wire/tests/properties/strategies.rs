@@ -686,6 +686,9 @@ fn write(lease: impl Strategy<Value = NewLease> + 'static) -> BoxedStrategy<Writ
         any::<i64>().prop_map(|amount| Write::Incr { amount }),
         (option::of(slice()), option::of(option::of(lease_id())))
             .prop_map(|(value, lease)| Write::Update { value, lease }),
+        // All new leases of a transaction must have the same TTL.
+        Just(Write::Expire { ttl_ms: 500 }),
+        any::<i64>().prop_map(|amount| Write::IncrWithTtl { amount, ttl_ms: 500 }),
     ]
     .boxed()
 }

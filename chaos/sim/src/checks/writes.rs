@@ -56,18 +56,25 @@ fn after(
     own_lease: LeaseId,
 ) -> Result<After, WriteError> {
     let (old_value, old_lease) = old.map_or((&[][..], None), |old| (&old.value, old.lease));
+    let sum = |amount| {
+        let text = old.map_or("0".into(), |old| String::from_utf8_lossy(&old.value));
+        let number: i64 = text.parse().map_err(|_| WriteError::NotANumber)?;
+        number.checked_add(amount).ok_or(WriteError::Overflow)
+    };
     Ok(match write {
         Write::Put { value, lease } => {
             After::Value(value.to_vec(), lease.map(|lease| lease.existing().unwrap_or(own_lease)))
         }
         Write::Append { value } => After::Value([old_value, value].concat(), old_lease),
         Write::Delete => After::Absent,
-        Write::Incr { amount } => {
-            let text = old.map_or("0".into(), |old| String::from_utf8_lossy(&old.value));
-            let number: i64 = text.parse().map_err(|_| WriteError::NotANumber)?;
-            After::Number(number.checked_add(amount).ok_or(WriteError::Overflow)?, old_lease)
+        Write::Incr { amount } => After::Number(sum(amount)?, old_lease),
+        Write::IncrWithTtl { amount, .. } => {
+            After::Number(sum(amount)?, Some(old_lease.unwrap_or(own_lease)))
         }
-        Write::Update { .. } if old.is_none() => return Err(WriteError::KeyNotFound),
+        Write::Update { .. } | Write::Expire { .. } if old.is_none() => {
+            return Err(WriteError::KeyNotFound);
+        }
+        Write::Expire { .. } => After::Value(old_value.to_vec(), Some(own_lease)),
         Write::Update { value, lease } => {
             After::Value(value.unwrap_or(old_value).to_vec(), lease.unwrap_or(old_lease))
         }

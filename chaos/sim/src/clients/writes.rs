@@ -34,14 +34,17 @@ pub(crate) struct Writes<'a> {
 fn write(rng: &mut Rng) -> Write<'static> {
     let value = any(VALUES, rng);
     let lease = chosen_lease(rng);
+    let ttl_ms = 1_000;
     match any(Write::kinds(), rng) {
         Write::Put { .. } => {
-            let own = NewLease::Ttl { ttl_ms: 1_000 };
+            let own = NewLease::Ttl { ttl_ms };
             Write::Put { lease: any([None, None, Some(own), Some(lease.into())], rng), value }
         }
         Write::Append { .. } => Write::Append { value },
         Write::Delete => Write::Delete,
         Write::Incr { .. } => Write::Incr { amount: any([1, -8, i64::MAX], rng) },
+        Write::IncrWithTtl { .. } => Write::IncrWithTtl { amount: 1, ttl_ms },
+        Write::Expire { .. } => Write::Expire { ttl_ms },
         Write::Update { .. } => Write::Update {
             value: rng.bool().then_some(value),
             lease: any([None, Some(None), Some(Some(lease))], rng),

@@ -6,8 +6,8 @@ use wire::{LeaseId, Write, WriteError};
 
 use crate::state::map::slot::Slot;
 
-/// The change that a write makes to its key. `kept_lease` is the key's lease afterwards, unless the
-/// write names another one.
+/// The change that a write makes to its key. `kept_lease` is the key's present lease, if it stays.
+/// Otherwise the key gets the lease that the write names, if any.
 pub(super) enum Effect<'a> {
     Put {
         value: Cow<'a, [u8]>,
@@ -45,12 +45,15 @@ pub(super) fn effect<'a>(
         Write::Put { value, .. } => Effect::Put { value: value.into(), kept_lease: None },
         Write::Append { value } => Effect::Append { added: value, old_len, kept_lease },
         Write::Delete => Effect::Delete,
-        Write::Incr { amount } => {
+        Write::Incr { amount } | Write::IncrWithTtl { amount, .. } => {
             let number = old.map_or(Ok(0), |old| number_in(old.value))?;
             let number = number.checked_add(amount).ok_or(WriteError::Overflow)?;
             Effect::PutNumber { number, kept_lease }
         }
-        Write::Update { .. } if old.is_none() => return Err(WriteError::KeyNotFound),
+        Write::Update { .. } | Write::Expire { .. } if old.is_none() => {
+            return Err(WriteError::KeyNotFound);
+        }
+        Write::Expire { .. } => Effect::Rewrite { old_len, kept_lease: None },
         Write::Update { value, lease } => {
             let kept_lease = kept_lease.filter(|_| lease.is_none());
             match value {
@@ -66,6 +69,17 @@ fn number_in(value: &[u8]) -> Result<i64, WriteError> {
 }
 
 impl Effect<'_> {
+    #[inline]
+    pub(super) fn kept_lease(&self) -> Option<LeaseId> {
+        match *self {
+            Effect::Put { kept_lease, .. }
+            | Effect::PutNumber { kept_lease, .. }
+            | Effect::Append { kept_lease, .. }
+            | Effect::Rewrite { kept_lease, .. } => kept_lease,
+            Effect::Delete => None,
+        }
+    }
+
     /// The length of the key's value afterwards.
     #[inline]
     pub(super) fn value_len(&self) -> usize {

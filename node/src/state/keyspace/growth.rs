@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use wire::limits::LEASED_KEY_BYTES;
 use wire::{DecodedOp, LeaseOp, NewLease, Op, Step, Write};
 
-use super::effect::effect;
+use super::effect::{Effect, effect};
 use super::{Keyspace, counted_bytes};
 use crate::state::leases::LEASE_BYTES;
 use crate::state::locks::claim_bytes;
@@ -111,7 +111,8 @@ impl Keyspace {
         }
         // A write that would fail now may still succeed when its turn comes.
         let own_len = traits.value.map_or(0, <[u8]>::len);
-        let value_len = effect(&write, old).map_or(own_len, |effect| effect.value_len());
+        let effect = effect(&write, old).ok();
+        let value_len = effect.as_ref().map_or(own_len, Effect::value_len);
         let after = counted_bytes(key, value_len);
 
         let old_lease = old.and_then(|old| old.lease);
@@ -120,12 +121,14 @@ impl Keyspace {
             overhead += LEASED_KEY_BYTES + key.len() as u64;
         }
         if matches!(traits.lease, Some(NewLease::Ttl { .. }))
+            && effect.as_ref().and_then(Effect::kept_lease).is_none()
             && !old_lease.is_some_and(|lease| self.leases.ends_with_its_only_key(lease))
         {
             overhead += LEASE_BYTES;
         }
 
-        let is_counter = old.is_some() && matches!(write, Write::Incr { .. });
+        let is_counter =
+            old.is_some() && matches!(write, Write::Incr { .. } | Write::IncrWithTtl { .. });
         // etcd's clients take a lock by attaching an empty key to their lease.
         let is_etcd_lock = value_len == 0 && traits.lease.and_then(NewLease::existing).is_some();
         if (is_counter || is_etcd_lock) && before < after {
