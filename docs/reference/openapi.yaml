@@ -131,7 +131,7 @@ paths:
   /kv/:
     get:
       operationId: list
-      summary: List keys at one position
+      summary: List or count keys at one position
       parameters:
         - $ref: "#/components/parameters/Prefix"
         - name: after
@@ -146,15 +146,21 @@ paths:
           in: query
           description: The most keys to list.
           schema: {type: integer, minimum: 0}
+        - name: count
+          in: query
+          description: Returns only the number of keys. It cannot be combined with limit or cut.
+          schema: {type: boolean}
         - $ref: "#/components/parameters/Stale"
         - $ref: "#/components/parameters/At"
         - $ref: "#/components/parameters/Cut"
       responses:
         "200":
-          description: A Record on each line.
+          description: A Record on each line, or with count one document.
           headers:
             Kvraft-Position: {$ref: "#/components/headers/Kvraft-Position"}
-          content: {application/x-ndjson: {}}
+          content:
+            application/x-ndjson: {}
+            application/json: {schema: {$ref: "#/components/schemas/Counted"}}
         "410": {$ref: "#/components/responses/Gone"}
         "4XX": {$ref: "#/components/responses/Refused"}
         "503": {$ref: "#/components/responses/NotDone"}
@@ -422,6 +428,14 @@ paths:
           in: query
           description: Begins after this position. The default is the present.
           schema: {$ref: "#/components/schemas/Position"}
+        - name: initial
+          in: query
+          description: >-
+            Begins with the event state, an event exists for each present key, and the event
+            complete, which has the first id. With since, this happens only if the changes after it
+            are no longer kept, and takes the place of status 410. It happens again if the stream
+            falls behind the history. Each such list replaces all that came before it.
+          schema: {type: boolean}
         - name: Last-Event-ID
           in: header
           description: Takes the place of since.
@@ -711,6 +725,12 @@ components:
         slots: {$ref: "#/components/schemas/Slots"}
         value: {type: string}
         value_b64: {$ref: "#/components/schemas/Base64"}
+    Counted:
+      type: object
+      required: [position, keys]
+      properties:
+        position: {$ref: "#/components/schemas/Position"}
+        keys: {type: integer}
     Deleted:
       type: object
       required: [deleted, position]

@@ -4,6 +4,7 @@
 
 mod body; // bodies of requests
 mod browsers; // keeps foreign web pages out
+mod count; // the number of keys
 pub(crate) mod exchange; // one request and its response
 mod head; // request line and header fields
 mod lines; // keys and changes as JSON
@@ -21,6 +22,7 @@ pub(crate) mod sessions; // how retries are recognised
 pub(crate) mod target; // the URL and the host of a request
 #[cfg(test)]
 mod tests;
+mod watch; // server-sent events
 mod writes; // requests that write
 
 use std::time::Instant;

@@ -17,7 +17,7 @@ pub use bytes::{bytes, from_base64, text_or_base64};
 pub use changes::{Deleted, Event};
 pub use lease::{Granted, LeaseFields};
 pub use listed::{Holder, ListedClaim, ListedLease, ListedRole, Start};
-pub use record::{Item, Pair, Record};
+pub use record::{Counted, Item, Pair, Record};
 pub use span::{EarlierValue, Span, SpanKey, have_same_content};
 pub use txn_request::{TxnError, TxnRequest};
 pub use txn_result::{TxnResult, explain};

@@ -1,4 +1,4 @@
-//! The JSON forms of a key with its value, with or without metadata.
+//! The JSON forms of a key with its value, with or without metadata, and of a number of keys.
 
 use raft::Index;
 use serde::Serialize;
@@ -82,6 +82,13 @@ impl<'a> Item<'a> {
             remaining_ms: record.lease.and(record.remaining_ms),
         }
     }
+}
+
+/// The number of keys that a range had at a log position.
+#[derive(Serialize)]
+pub struct Counted {
+    pub position: u64,
+    pub keys: u64,
 }
 
 /// A key with its value and full metadata, as read from the key history.

@@ -1,12 +1,14 @@
 //! A request and its response. The response may need several replies of the node: the pages of a
 //! list, or the changes of a watch.
 
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use raft::Index;
-use wire::{BusyReason, EventsPage, EventsRead, KeyRecord, Query, RejectedReason, Reply, Request};
+use wire::{BusyReason, KeyRecord, Query, RejectedReason, Reply, Request};
 
 use super::body::Framing;
+use super::count::Count;
 use super::head::Head;
 use super::lines;
 use super::lists::List;
@@ -18,9 +20,10 @@ use super::refusal::{
 };
 use super::response::{self, Delivery, POSITION, Response};
 use super::sessions::BusySession;
+use super::watch::{Next, Watch};
 use super::writes::Write;
 use crate::server::limits::{
-    HTTP_1_0_LIST_LEN_MAX, HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX, HTTP_WATCH_MS,
+    HTTP_1_0_LIST_LEN_MAX, HTTP_ANSWER_MAX, HTTP_RETRY_BYTES_PER_MS, HTTP_RETRY_MAX,
     HTTP_WATCH_RETRY_MAX,
 };
 use crate::server::stream::Output;
@@ -116,7 +119,8 @@ pub(crate) enum HttpRequestKind {
     /// A `/whoami` request, which asks for the client's user and that user's roles.
     Caller,
     Lines(List),
-    Watch(EventsRead),
+    Count(Count),
+    Watch(Watch),
 }
 
 impl HttpRequestKind {
@@ -124,10 +128,10 @@ impl HttpRequestKind {
         match self {
             HttpRequestKind::IsReady | HttpRequestKind::Caller => Request::Read(Query::WhoAmI),
             HttpRequestKind::Position => Request::Read(Query::position(false)),
-            HttpRequestKind::Get(query) | HttpRequestKind::Lines(List { query, .. }) => {
-                Request::Read(query.clone())
-            }
-            HttpRequestKind::Watch(read) => Request::Read(Query::Events(read.clone())),
+            HttpRequestKind::Get(query)
+            | HttpRequestKind::Lines(List { query, .. })
+            | HttpRequestKind::Count(Count { query, .. })
+            | HttpRequestKind::Watch(Watch { query, .. }) => Request::Read(query.clone()),
             &HttpRequestKind::Lock { ref name, token, wait_ms } => {
                 Request::Read(Query::WaitLock { name: name.clone(), token, wait_ms, unused: false })
             }
@@ -329,8 +333,15 @@ impl Exchange {
                 self.list(Page { fields, lines: body }, rest, out);
                 return Form::CompactJson;
             }
-            (HttpRequestKind::Watch(read), Reply::Events(page)) => {
-                self.events(read.clone().after(page), page, out);
+            (HttpRequestKind::Count(count), Reply::Range(page)) => match count.add(page) {
+                ControlFlow::Break(response) => response,
+                ControlFlow::Continue(rest) => {
+                    self.continue_with(Some(HttpRequestKind::Count(rest)), out);
+                    return Form::Plain;
+                }
+            },
+            (HttpRequestKind::Watch(watch), _) if let Some(next) = watch.after(reply) => {
+                self.events(&watch.clone(), reply, next, out);
                 return Form::CompactJson;
             }
             _ if self.is_begun => {
@@ -411,35 +422,16 @@ impl Exchange {
         }
     }
 
-    /// Writes a page of changes as server-sent events, and schedules the request for the next page.
-    /// The id of an event is the log position from which the client can resume, so the changes of a
-    /// transaction share one id.
-    fn events(&mut self, next: EventsRead, page: &EventsPage, out: &mut Vec<u8>) {
-        let reached = page.position;
-        let changes = &page.events;
-        // Otherwise nginx keeps the events until its buffer is full.
-        if !self.begin(&fields("text/event-stream\r\nX-Accel-Buffering: no", reached), out) {
-            return;
+    /// Sends the events for a reply to `watch`, and schedules the request of `next`.
+    fn events(&mut self, watch: &Watch, reply: &Reply, next: Next, out: &mut Vec<u8>) {
+        if let Some(position) = next.position {
+            // Otherwise nginx keeps the events until its buffer is full.
+            if !self.begin(&fields("text/event-stream\r\nX-Accel-Buffering: no", position), out) {
+                return;
+            }
+            response::part(self.is_chunked, out, |out| watch.write(reply, out));
         }
-        response::part(self.is_chunked, out, |out| {
-            let mut told = None;
-            for (place, change) in changes.iter().enumerate() {
-                out.extend_from_slice(b"data: ");
-                lines::change(&change.clone().into(), out);
-                let next = changes.get(place + 1).map_or(reached.next(), |next| next.position);
-                if change.position < next {
-                    told = Some(change.position);
-                    out.extend_from_slice(format!("id: {}\n", change.position.0).as_bytes());
-                }
-                out.push(b'\n');
-            }
-            // Nothing has changed after the last event. This also keeps the connection alive.
-            if told != Some(reached) {
-                out.extend_from_slice(format!("id: {}\n\n", reached.0).as_bytes());
-            }
-        });
-        let next = EventsRead { wait_ms: Some(HTTP_WATCH_MS), ..next };
-        self.continue_with(Some(HttpRequestKind::Watch(next)), out);
+        self.continue_with(Some(HttpRequestKind::Watch(next.watch)), out);
     }
 
     /// Lets the response say that the connection closes, unless its head is already written.
@@ -455,7 +447,9 @@ impl Exchange {
     /// Returns whether the node should have replied by now.
     pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
         let wait_ms = match &self.ask {
-            HttpRequestKind::Watch(read) => read.wait_ms.unwrap_or(0),
+            HttpRequestKind::Watch(Watch { query: Query::Events(read), .. }) => {
+                read.wait_ms.unwrap_or(0)
+            }
             HttpRequestKind::Lock { wait_ms, .. } => *wait_ms,
             _ => 0,
         };
@@ -480,7 +474,7 @@ impl Exchange {
 
 const JSON_LINES: &str = "application/x-ndjson";
 /// The response header that says how old the state of a stale read may be, in milliseconds.
-const AGE: &str = "Kvraft-Age-Ms";
+pub(super) const AGE: &str = "Kvraft-Age-Ms";
 
 /// Returns the header fields of a list or a watch, without the last line end.
 fn fields(content_type: &str, position: Index) -> String {
@@ -517,9 +511,10 @@ fn found<'a>(
 #[cfg(test)]
 mod tests {
     use raft::NodeId;
-    use wire::{BusyReason, KeyEvent, KeyRecord, RangePage, RangeRead, RejectedReason};
+    use wire::{EventsPage, EventsRead, KeyEvent, RangePage, RangeRead};
 
     use super::*;
+    use crate::server::limits::HTTP_WATCH_MS;
 
     fn write(command: Vec<u8>) -> HttpRequestKind {
         HttpRequestKind::Write { command, subject: Subject::Other, has_since: false, pooled: None }
@@ -646,7 +641,9 @@ mod tests {
         let mut exchange = Exchange::new(Instant::now());
         let mut out = Vec::new();
         let watch = |since, wait_ms| EventsRead::watch(RangeRead::default(), Index(since), wait_ms);
-        exchange.ask = HttpRequestKind::Watch(watch(1, 0));
+        let initial = false;
+        exchange.ask =
+            HttpRequestKind::Watch(Watch::new(RangeRead::default(), Some(Index(1)), initial));
         let event = |position| KeyEvent {
             position: Index(position),
             wall_ms: 0,
@@ -666,7 +663,7 @@ mod tests {
         let ids: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
         assert_eq!((ids, text.matches("data: ").count()), (vec!["5", "6", "8"], 4), "{text}");
         let next = EventsRead { cursor, ..watch(8, HTTP_WATCH_MS) };
-        assert!(matches!(exchange.ask, HttpRequestKind::Watch(read) if read == next));
+        assert_eq!(exchange.request(), Request::Read(Query::Events(next)));
         assert!(exchange.has_next_part);
     }
 }

@@ -42,10 +42,15 @@ pub(crate) fn event(event: &KeyEvent, cut: usize, out: &mut Vec<u8>) {
 }
 
 /// Writes the JSON line with the event `exists`, which shows a key's value at `oldest`, the log
-/// position where its history begins.
+/// position where its history begins, or from which a watch knows it.
 pub(crate) fn exists(record: &KeyRecord, oldest: Index, cut: usize, out: &mut Vec<u8>) {
     let pair = reserve_pair(&record.key, Some(&record.value), cut, out);
     line(&Event::new("exists", oldest).of_key(pair, record.version), out);
+}
+
+/// Writes the JSON line with an event that has no key, such as `complete`.
+pub(crate) fn marker(event: &'static str, position: Index, out: &mut Vec<u8>) {
+    line(&Event::new(event, position), out);
 }
 
 pub(crate) fn lease(lease: &LeaseStatus, holder: &Holder, now_ms: u64, out: &mut Vec<u8>) {

@@ -5,17 +5,19 @@ use raft::Index;
 use wire::{At, EventsRead, Query, RangeRead};
 
 use super::Task;
+use super::count::Count;
 use super::exchange::HttpRequestKind;
 use super::head::Head;
 use super::lists::List;
 use super::parameters::{bad, duration, fencing_token, flag, lease_id, number, parameters};
 use super::response::Response;
+use super::watch::Watch;
 use crate::server::limits::HTTP_LOCK_WAIT_MAX;
 
-/// Handles `GET /kv/?prefix=P`, which lists keys.
+/// Handles `GET /kv/?prefix=P`, which lists or counts keys.
 pub(super) fn list(query: &str) -> Result<Task, Response<'static>> {
-    let [prefix, after, limit, stale, from, at, cut] =
-        parameters(query, ["prefix", "after", "limit", "stale", "from", "at", "cut"])?;
+    let [prefix, after, limit, stale, from, at, cut, count] =
+        parameters(query, ["prefix", "after", "limit", "stale", "from", "at", "cut", "count"])?;
     let limit = limit
         .map(|limit| number(&limit).ok_or_else(|| bad("limit is a number of keys")))
         .transpose()?;
@@ -26,7 +28,11 @@ pub(super) fn list(query: &str) -> Result<Task, Response<'static>> {
     let view = at.is_none();
     let at = at.map_or(Ok(At::Now), |at| moment(&at))?;
     let read = RangeRead { from: from.unwrap_or_default().max(keys.from), limit, at, ..keys };
-    lines(Query::Range { stale, view, read }, cut)
+    match flag("count", count)? {
+        false => lines(Query::Range { stale, view, read }, cut),
+        true if limit.is_some() || cut.is_some() => Err(bad("count takes neither limit nor cut")),
+        true => Ok(Task::Request(HttpRequestKind::Count(Count::new(read, stale)))),
+    }
 }
 
 /// Handles `GET /history?key=KEY` and `GET /history?prefix=P`, which list the changes of a key or a
@@ -95,9 +101,12 @@ fn moment(at: &[u8]) -> Result<At, Response<'static>> {
 }
 
 /// Handles `GET /watch?prefix=P&since=N`, or `?key=K` to watch one key. Without `since` or a
-/// `Last-Event-ID` header, the watch starts at the log position `now`.
+/// `Last-Event-ID` header, the watch starts at the log position `now`, or with the present keys if
+/// it has the parameter `initial`.
 pub(super) fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Response<'static>> {
-    let [prefix, key, since] = parameters(head.query, ["prefix", "key", "since"])?;
+    let [prefix, key, since, initial] =
+        parameters(head.query, ["prefix", "key", "since", "initial"])?;
+    let initial = flag("initial", initial)?;
     let keys = match (prefix, key) {
         (prefix, None) => RangeRead::prefix(prefix.unwrap_or_default()),
         (None, Some(key)) if !key.is_empty() => RangeRead::key(key),
@@ -105,10 +114,14 @@ pub(super) fn watch(head: &Head<'_>, now: Index) -> Result<HttpRequestKind, Resp
     };
     // A client that has lost its connection repeats the URL, and adds the last id that it has seen.
     let since = head.last_event_id.map_or(since.unwrap_or_default(), |id| id.as_bytes().to_vec());
-    let since = if since.is_empty() { Some(now) } else { number(&since).map(Index) };
-    let since = since.ok_or_else(|| bad("since is a position, which is a number"))?;
-    // The first reply comes at once, and decides the status.
-    Ok(HttpRequestKind::Watch(EventsRead::watch(keys, since, 0)))
+    let since = match &since[..] {
+        [] => (!initial).then_some(now),
+        digits => {
+            let why = "since is a position, which is a number";
+            Some(Index(number(digits).ok_or_else(|| bad(why))?))
+        }
+    };
+    Ok(HttpRequestKind::Watch(Watch::new(keys, since, initial)))
 }
 
 /// Handles `GET /kv/KEY`.

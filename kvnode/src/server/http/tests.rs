@@ -2,6 +2,7 @@
 
 mod applications; // retries, transactions, leases and locks
 mod conformance; // what RFC 9110 and RFC 9112 require
+mod prefixes; // counts, and watches that begin with the present keys
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -26,7 +26,7 @@ impl Answer {
         self
     }
 
-    fn json(&self) -> Value {
+    pub(super) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap()
     }
 }
@@ -51,13 +51,13 @@ impl Host {
         self.ask_with("POST /txn", "", &document.to_string())
     }
 
-    fn applied(&self) -> Index {
+    pub(super) fn applied(&self) -> Index {
         self.server.node.state().last_applied().index
     }
 
     /// Executes `op` `count` times, bypassing HTTP, each time in a new session. Returns once all
     /// are applied.
-    fn write_natively(&mut self, op: Op<'_>, count: u64) {
+    pub(super) fn write_natively(&mut self, op: Op<'_>, count: u64) {
         let birth_index = self.applied();
         for number in birth_index.0..birth_index.0 + count {
             let session = SessionId(number.into());
