@@ -33,8 +33,12 @@ use exit::{Exit, Failure};
 /// Runs the `chaos` command that the process's arguments name, and returns its exit code.
 pub fn main() -> ExitCode {
     interrupt::respect_nohup();
-    let program =
-        Program { definition: Cli::command, usage_code: Exit::Usage.into(), report: print_error };
+    let program = Program {
+        definition: Cli::command,
+        usage_code: Exit::Usage.into(),
+        report: print_error,
+        completers: None,
+    };
     program.parse_and_run(None, |cli: Cli| run_command(cli.command).map(u8::from))
 }
 

@@ -40,6 +40,7 @@ pub fn main() -> ExitCode {
         definition: Command::command,
         usage_code: Exit::Usage.into(),
         report: |message| log(message),
+        completers: None,
     };
     program.parse_and_run(Some("KVARCHIVE_"), |command| run_command(command).map(|()| 0))
 }

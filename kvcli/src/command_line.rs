@@ -30,6 +30,8 @@ use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
 use crate::commands::push::PushArgs;
+use crate::commands::scans::directory::DirectoryArgs;
+use crate::commands::ttl::ExpireArgs;
 use crate::commands::usage::UsageArgs;
 use crate::commands::users::UserArgs;
 
@@ -46,6 +48,8 @@ Data:
   cas KEY VALUE        write a value if the key is as expected
   incr KEY [N]         add to a number
   edit KEY             change a value in your editor
+  ttl KEY              print the time until a key expires
+  expire KEY TIME      let a key expire after a time, or never
   lease ...            manage leases, whose keys expire unless renewed
   lock NAME ...        run a command while holding a lock
   txn [FILE]           write several keys: all or nothing
@@ -251,6 +255,7 @@ pub(crate) enum Command {
         at: Option<At>,
     },
     /// Remove KEY, or all keys that begin with PREFIX, and wait until a majority has that on disk.
+    /// Exits 1 if KEY is not as --expect or --version says.
     #[command(visible_aliases = ["del", "rm"], after_help = "Examples:\n  kvcli delete --must-exist greeting || echo 'it was not there'\n  kvcli delete --prefix session/ --dry-run")]
     Delete(DeleteArgs),
     /// Write VALUE under KEY if the key is as expected, and wait until a majority has it on disk.
@@ -267,13 +272,17 @@ pub(crate) enum Command {
     },
     /// Add N to the number that KEY holds, wait until a majority has it on disk, and print the sum.
     /// Exits 1 if the value is not a number.
-    #[command(after_help = "Examples:\n  kvcli incr visits\n  kvcli incr stock -3")]
+    #[command(after_help = "Examples:\n  kvcli incr stock -3\n  kvcli incr --ttl 1m hits/alice")]
     Incr {
         /// Any bytes, at most 64 KiB. A missing key is 0.
         key: OsString,
         /// From -2^63 to 2^63-1, as is the sum.
         #[arg(value_name = "N", default_value_t = 1, allow_negative_numbers = true)]
         amount: i64,
+        /// Delete KEY after this time, unless it expires already. So later increments do not extend
+        /// the time.
+        #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+        ttl: Option<Duration>,
     },
     /// Open the value of KEY in the editor that VISUAL or EDITOR names, and save it unless the key
     /// has changed meanwhile. Then it exits 1, and says where your edit is.
@@ -285,6 +294,20 @@ pub(crate) enum Command {
         /// Any bytes, at most 64 KiB. A missing key is created.
         key: OsString,
     },
+    /// Print the time until KEY expires, or `never`. Waits for a majority. Exits 1 if there is no
+    /// such key.
+    #[command(after_help = "Examples:\n  kvcli ttl session/17\n  kvcli ttl -o json session/17")]
+    Ttl {
+        /// Any bytes, at most 64 KiB.
+        key: OsString,
+    },
+    /// Let KEY expire after TIME, and wait until a majority has that on disk. Exits 1 if there is
+    /// no such key.
+    ///
+    /// KEY keeps its value, and leaves its present lease. The other keys of that lease are not
+    /// affected.
+    #[command(after_help = "Examples:\n  kvcli expire session/17 10m\n  kvcli expire motd never")]
+    Expire(ExpireArgs),
     /// Grant, renew, end and list leases. Keys that are written with a lease are deleted when it
     /// ends.
     ///
@@ -325,8 +348,8 @@ pub(crate) enum Command {
     /// Print keys and values in byte order, as of one point in time. Waits for a majority first.
     #[command(
         visible_alias = "ls",
-        after_help = "Examples:\n  kvcli scan user/\n  kvcli ls --keys-only --from a --to b \
-                      --limit 10"
+        after_help = "Examples:\n  kvcli ls --shallow user/\n  kvcli scan --keys-only --from a \
+                      --to b --limit 10"
     )]
     Scan(ScanArgs),
     /// Show which keys take the most memory, grouped by the next part of their names. Waits for a
@@ -744,6 +767,22 @@ pub(crate) struct DeleteArgs {
     /// Exit 1 if there was no such key.
     #[arg(long)]
     pub(crate) must_exist: bool,
+    /// Delete KEY only if it has exactly this value.
+    #[arg(
+        long,
+        value_name = "OLD",
+        allow_hyphen_values = true,
+        conflicts_with_all = ["prefix", "all", "version"]
+    )]
+    pub(crate) expect: Option<OsString>,
+    /// Delete KEY only if it is at this version, which `get -o json` prints.
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..),
+        conflicts_with_all = ["prefix", "all"]
+    )]
+    pub(crate) version: Option<u64>,
 }
 
 /// The options that make a written key expire.
@@ -830,6 +869,8 @@ pub(crate) struct ScanArgs {
     /// Print only the number of keys.
     #[arg(long, conflicts_with_all = ["limit", "reverse", "stale"])]
     pub(crate) count: bool,
+    #[command(flatten)]
+    pub(crate) directory: DirectoryArgs,
 }
 
 #[derive(Args, Debug)]

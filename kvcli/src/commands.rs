@@ -18,6 +18,7 @@ pub(crate) mod prefixes; // `delete --prefix`
 pub(crate) mod push; // `kvcli push`
 pub(crate) mod scans; // `kvcli scan`, and reading keys page by page
 pub(crate) mod transactions; // `kvcli txn`
+pub(crate) mod ttl; // `kvcli ttl` and `expire`
 pub(crate) mod usage; // `kvcli du`
 pub(crate) mod users; // `kvcli user`
 pub(crate) mod watch; // `kvcli watch`
@@ -67,13 +68,15 @@ pub(crate) fn run(command: Command, settings: &Settings) -> Result<(), Failure> 
             history::reads::get(&keys, at, stale, settings)
         }
         Command::Get { keys, stale, at: None } => get(&keys, stale, settings),
-        Command::Delete(DeleteArgs { key: Some(key), must_exist, .. }) => {
-            delete(key, must_exist, settings)
+        Command::Delete(ref args @ DeleteArgs { key: Some(ref key), .. }) => {
+            delete(key, args, settings)
         }
         Command::Delete(args) => prefixes::delete(&args, settings),
         Command::Cas { expected, lease, write } => cas(expected, lease, write, settings),
-        Command::Incr { key, amount } => incr(&key, amount, settings),
+        Command::Incr { key, amount, ttl } => incr(&key, amount, ttl, settings),
         Command::Edit { key } => edit::run(&key, settings),
+        Command::Ttl { key } => ttl::show(&key, settings),
+        Command::Expire(args) => ttl::expire(&args, settings),
         Command::Lease { command } => leases::run(command, settings),
         Command::Lock(args) => locks::run(&args, settings),
         Command::Txn { file } => transactions::run(file.as_deref(), settings),
@@ -134,22 +137,53 @@ fn ensure_lease_found(written: &Written, args: LeaseArgs) -> Result<(), Failure>
     }
 }
 
-fn delete(key: OsString, must_exist: bool, settings: &Settings) -> Result<(), Failure> {
-    let stored = stored_key(settings, &key)?;
-    let mut arguments = String::new();
-    if must_exist {
+fn delete(key: &OsStr, args: &DeleteArgs, settings: &Settings) -> Result<(), Failure> {
+    let stored = &stored_key(settings, key)?;
+    let (only_if, option) = condition(args.expect.as_deref(), args.version).unzip();
+    let mut arguments = option.map(|option| option + " ").unwrap_or_default();
+    if args.must_exist {
         arguments += "--must-exist ";
     }
-    arguments += &operand(&key);
+    arguments += &operand(key);
     let name = escape(key.as_bytes());
-    let written = client::settle(settings, Op::delete(&stored), "delete", &arguments)?;
+    let op = Op::Key { key: stored, only_if, write: wire::Write::Delete };
+    let written: Written = client::settle(settings, op, "delete", &arguments)?;
     if written.outcome == WriteOutcome::NotFound {
         prefixes::suggest_prefix(key.as_bytes(), settings);
     }
-    if must_exist && written.outcome == WriteOutcome::NotFound {
+    if args.must_exist && written.outcome == WriteOutcome::NotFound {
         return Err(Failure::No(format!("no such key: {name}")));
     }
-    say(|out| output::written(out, settings.mode, &written))
+    say(|out| match settings.mode {
+        Mode::Json | Mode::Jsonl if only_if.is_some() => {
+            output::document(out, &output::json::Written::of_conditional_delete(&written))
+        }
+        mode => output::written(out, mode, &written),
+    })?;
+    ensure_condition_held(&written, "not deleted", &name)
+}
+
+/// Returns the condition of `--expect` or `--version`, with its option for a resume command.
+fn condition(expect: Option<&OsStr>, version: Option<u64>) -> Option<(Condition<'_>, String)> {
+    match expect.map(OsStr::as_bytes) {
+        Some(value) => Some((Condition::Value(value), format!("--expect={}", quote(value)))),
+        None => {
+            version.map(|version| (Condition::Version(version), format!("--version {version}")))
+        }
+    }
+}
+
+/// Fails if the key `name` did not meet the condition of a write. The message begins with `effect`.
+fn ensure_condition_held(written: &Written, effect: &str, name: &str) -> Result<(), Failure> {
+    match written.outcome {
+        WriteOutcome::NotSwapped { version: 0 } => {
+            Err(Failure::No(format!("{effect}: no such key: {name}")))
+        }
+        WriteOutcome::NotSwapped { version } => {
+            Err(Failure::No(format!("{effect}: {name} is at version {version}")))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn cas(
@@ -159,15 +193,8 @@ fn cas(
     settings: &Settings,
 ) -> Result<(), Failure> {
     let key = &stored_key(settings, &write.key)?;
-    let (expect, mut arguments) = match &expected {
-        Expected { expect: Some(value), .. } => {
-            (Condition::Value(value.as_bytes()), format!("--expect={}", quote(value.as_bytes())))
-        }
-        Expected { version: Some(version), .. } => {
-            (Condition::Version(*version), format!("--version {version}"))
-        }
-        Expected { .. } => (Condition::Absent, "--absent".into()),
-    };
+    let (expect, mut arguments) = condition(expected.expect.as_deref(), expected.version)
+        .unwrap_or_else(|| (Condition::Absent, "--absent".into()));
     let source = Source::of(&write);
     let value = &source.read()?;
     arguments = format!("{arguments} {}{}", lease.repeat(), source.repeat(&write.key, value));
@@ -177,21 +204,23 @@ fn cas(
     let written = client::settle(settings, op, "cas", &arguments)?;
     ensure_lease_found(&written, lease)?;
     say(|out| output::written(out, settings.mode, &written))?;
-    match written.outcome {
-        WriteOutcome::NotSwapped { version: 0 } => {
-            Err(Failure::No(format!("not swapped: no such key: {name}")))
-        }
-        WriteOutcome::NotSwapped { version } => {
-            Err(Failure::No(format!("not swapped: {name} is at version {version}")))
-        }
-        _ => Ok(()),
-    }
+    ensure_condition_held(&written, "not swapped", &name)
 }
 
-fn incr(key: &OsStr, amount: i64, settings: &Settings) -> Result<(), Failure> {
-    let stored = stored_key(settings, key)?;
-    let arguments = format!("{} {amount}", operand(key));
-    let written = client::settle(settings, Op::incr(&stored, amount), "incr", &arguments)?;
+fn incr(
+    key: &OsStr,
+    amount: i64,
+    ttl: Option<Duration>,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    let stored = &stored_key(settings, key)?;
+    let arguments = format!("{}{} {amount}", LeaseArgs { ttl, lease: None }.repeat(), operand(key));
+    let write = match ttl {
+        Some(ttl) => wire::Write::IncrWithTtl { amount, ttl_ms: leases::ms(ttl) },
+        None => wire::Write::Incr { amount },
+    };
+    let op = Op::Key { key: stored, only_if: None, write };
+    let written: Written = client::settle(settings, op, "incr", &arguments)?;
     let name = escape(key.as_bytes());
     match written.outcome {
         WriteOutcome::Incremented { .. } => {

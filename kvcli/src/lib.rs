@@ -4,6 +4,7 @@
 mod client; // progress messages and Ctrl-C during a request
 mod command_line; // commands and options
 mod commands; // implements the commands
+mod completion; // completion of keys
 mod demo; // three nodes to try, with a killed leader
 mod exit; // exit codes
 mod failure; // errors and their texts

@@ -97,7 +97,7 @@ pub(crate) fn dumped(
     keys: u64,
 ) -> io::Result<()> {
     match mode {
-        Mode::Json | Mode::Jsonl => document(out, &json::Dumped { position: position.0, keys }),
+        Mode::Json | Mode::Jsonl => document(out, &json::Counted { position: position.0, keys }),
         _ => writeln!(out, "{keys} keys as of position {}", position.0),
     }
 }

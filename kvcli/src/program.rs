@@ -9,10 +9,14 @@ use crate::client::shared_clerk::SharedClerk;
 use crate::command_line::settings_files::SettingsFiles;
 use crate::command_line::sources;
 use crate::command_line::{self, Cli, Command, Global, Mode, parse};
-use crate::{commands, demo, exit, output, shell, supervisor};
+use crate::{commands, completion, demo, exit, output, shell, supervisor};
 
-const PROGRAM: Program =
-    Program { definition: command_line::definition, usage_code: exit::USAGE, report: report_bug };
+const PROGRAM: Program = Program {
+    definition: command_line::definition,
+    usage_code: exit::USAGE,
+    report: report_bug,
+    completers: Some(completion::COMPLETERS),
+};
 
 /// Runs `kvcli` with the arguments of this process.
 pub fn main() -> ExitCode {
@@ -23,6 +27,11 @@ fn run_command() -> u8 {
     let words: Vec<OsString> = std::env::args_os().collect();
     if words.first().is_some_and(|name| name == supervisor::NAME) {
         return exit::report(supervisor::main(&words[1..]), Mode::Plain);
+    }
+    if let [_, option, arguments @ ..] = &words[..]
+        && option == completion::OPTION
+    {
+        return completion::main(arguments);
     }
     match parse::parse(&words) {
         // The demo starts its own cluster, so it needs no settings.

@@ -43,6 +43,7 @@ pub fn main() -> ExitCode {
         definition: options::Options::command,
         usage_code: USAGE,
         report: |message| log(message),
+        completers: None,
     };
     program.parse_and_run(Some("KVETCD_"), |options| run_command(options).map(|()| 0))
 }

@@ -17,6 +17,7 @@ const PROGRAM: Program = Program {
     definition: || crate::config::flags::definition(|flag| flag),
     usage_code: Exit::Usage as u8,
     report: logging::finish_with,
+    completers: None,
 };
 
 /// Runs `kvnode` with the arguments of this process.

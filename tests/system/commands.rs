@@ -3,6 +3,7 @@
 mod bad_input; // invalid input is reported, and nothing is lost
 mod bench; // `kvcli bench`, also during a failover
 mod command_line; // wrong command lines
+mod completion; // the Tab key in bash and zsh
 mod doctor; // `kvcli doctor`
 mod edit; // `kvcli edit`
 mod exit_codes; // every exit code
@@ -11,6 +12,7 @@ mod pages; // manual pages and completions
 mod push; // `kvcli push`
 pub(crate) mod readme; // the commands of the README
 mod recipes; // the scripts of docs/guide/recipes.md
+mod selecting; // conditions of a delete, one level of a scan, and patterns
 mod supervisor; // the processes of `lock` and `watch --exec`
 mod typed_text; // files as people save them, times, and text in messages
 mod undo; // what `kvcli revert` brings back

@@ -6,5 +6,6 @@ mod leases;
 mod locks;
 mod many_keys; // load, dump, scan and cas while nodes are killed
 mod transactions; // several keys at once
+mod ttl; // the time after which one key is deleted
 mod values; // keys and values of any bytes, up to their limits
 mod watches; // clients are told every change once, in order

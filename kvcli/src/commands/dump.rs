@@ -60,7 +60,7 @@ pub(crate) fn dump(args: DumpArgs, settings: &Settings) -> Result<(), Failure> {
         dumped?
     };
     if count == 0 {
-        prefixes::warn_of_wildcard(&prefix, settings);
+        prefixes::warn_of_wildcard(&prefix, prefixes::AllKeys::NoPrefix, settings);
     }
     Ok(output::dumped(&mut io::stderr(), settings.mode, position, count)?)
 }

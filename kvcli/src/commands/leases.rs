@@ -161,6 +161,6 @@ fn list(settings: &Settings) -> Result<(), Failure> {
     say(|out| output::list(out, settings.mode, &shown, COLUMNS, rows))
 }
 
-fn ms(time: Duration) -> u64 {
+pub(super) fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -39,8 +39,8 @@ use self::source::Source;
 use crate::client::interrupts::Interrupts;
 use crate::command_line::Mode;
 use crate::command_line::settings::{Settings, clerk, resume_command};
-use crate::commands::backups;
 use crate::commands::history::undo::OwnWrites;
+use crate::commands::{backups, prefixes};
 use crate::failure::{Failure, Unsettled, request_failure};
 use crate::input::lines::Expiry;
 use crate::output::{self, say};
@@ -131,6 +131,7 @@ pub(crate) fn load(args: &LoadArgs, settings: &Settings) -> Result<(), Failure> 
                         escape(args.prefix())
                     ),
                 );
+                prefixes::warn_of_wildcard(args.prefix(), prefixes::AllKeys::NoPrefix, settings);
             }
             say(|out| output::loaded(out, settings.mode, lines, writes.last()))?;
             let rate = output::rate(lines, progress.elapsed());

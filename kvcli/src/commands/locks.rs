@@ -282,6 +282,9 @@ fn shown_time(time: Duration) -> String {
 
 fn list(clerk: &mut Driver, prefix: &[u8], settings: &Settings) -> Result<(), Failure> {
     let mut claims = clerk.locks(settings.namespace.key(prefix)).map_err(request_failure)?;
+    if claims.is_empty() {
+        super::prefixes::warn_of_wildcard(prefix, super::prefixes::AllKeys::NoPrefix, settings);
+    }
     for claim in &mut claims {
         claim.item.name.drain(..settings.namespace.prefix().len());
     }

@@ -11,7 +11,7 @@ use documents::Deleted;
 use wire::OwnedOp;
 
 use crate::client;
-use crate::command_line::settings::Settings;
+use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{DeleteArgs, Mode};
 use crate::commands::history;
 use crate::commands::scans::{self, Streamed};
@@ -47,7 +47,7 @@ pub(crate) fn delete(args: &DeleteArgs, settings: &Settings) -> Result<(), Failu
         (deleted.into(), written.position)
     };
     if keys == 0 {
-        warn_of_wildcard(prefix.as_bytes(), settings);
+        warn_of_wildcard(prefix.as_bytes(), AllKeys::AllOption, settings);
     }
     if args.must_exist && keys == 0 {
         return Err(Failure::No(format!("no such keys: {}", escape(prefix.as_bytes()))));
@@ -108,11 +108,45 @@ pub(crate) fn suggest_prefix(key: &[u8], settings: &Settings) {
     }
 }
 
-/// Warns if a prefix ends with `*`, which is not a wildcard. That is no error, because a key may
-/// contain any bytes.
-pub(crate) fn warn_of_wildcard(prefix: &[u8], settings: &Settings) {
-    if let Some(start) = prefix.strip_suffix(b"*") {
-        let meant = if start.is_empty() { "--all".to_owned() } else { quote(start) };
-        warn(settings.mode, &format!("* is no wildcard in a prefix; did you mean {meant}?"));
+/// The way in which a command is told to use all keys.
+#[derive(Clone, Copy)]
+pub(crate) enum AllKeys {
+    NoPrefix,
+    AllOption,
+}
+
+/// Warns if a prefix looks like a pattern. That is no error, because a key may contain any bytes,
+/// so it is for commands that have found nothing.
+pub(crate) fn warn_of_wildcard(prefix: &[u8], all: AllKeys, settings: &Settings) {
+    let Some(at) = first_wildcard(prefix) else { return };
+    let advice = match (prefix.split_at(at), all) {
+        ((b"", b"*"), AllKeys::AllOption) => "; did you mean --all?".to_owned(),
+        ((b"", b"*"), AllKeys::NoPrefix) => "; the empty prefix selects all keys".to_owned(),
+        ((start, b"*"), _) => format!("; did you mean {}?", quote(start)),
+        // A shorter prefix would select more keys than the pattern was meant to.
+        _ => String::new(),
+    };
+    let wildcard = char::from(prefix[at]);
+    let prefix = escape(prefix);
+    let warning = format!("{prefix} is taken as a prefix, in which {wildcard} is no wildcard");
+    warn(settings.mode, &(warning + &advice));
+}
+
+/// Warns like [`warn_of_wildcard`] if no key has the prefix now. It is for commands that do not
+/// learn that otherwise.
+pub(crate) fn warn_of_wildcard_without_keys(prefix: &[u8], settings: &Settings) {
+    if first_wildcard(prefix).is_none() {
+        return;
     }
+    let keys = RangeRead::prefix(settings.namespace.key(prefix));
+    let request = requests::range(RangeRead { limit: Some(1), keys_only: true, ..keys }, false);
+    // The command's own requests report an error.
+    let found = clerk(settings).ok().and_then(|mut clerk| clerk.execute(request).ok());
+    if found.is_some_and(|found| found.page.records.is_empty()) {
+        warn_of_wildcard(prefix, AllKeys::NoPrefix, settings);
+    }
+}
+
+fn first_wildcard(prefix: &[u8]) -> Option<usize> {
+    prefix.iter().position(|byte| matches!(byte, b'*' | b'?'))
 }

@@ -1,5 +1,6 @@
 //! `scan`: prints any number of keys as of one point in time, with at most two pages in memory.
 
+pub(crate) mod directory; // one level of keys
 mod pages; // fetches the pages
 
 use std::io::{self, Write as _};
@@ -16,11 +17,13 @@ use crate::client::interrupts::Interrupts;
 use crate::command_line::settings::{Settings, clerk};
 use crate::command_line::{Mode, RangeArgs, ScanArgs};
 use crate::commands::history::{local_clock, reads};
+use crate::commands::prefixes::{self, AllKeys};
 use crate::failure::{Failure, request_failure};
 use crate::output::{self, Items, document, json, say};
 
 pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
     let mut items = Items::new(settings.mode).keys_only(args.range.keys_only).fitted();
+    let prefix = args.range.prefix.clone().unwrap_or_default().into_vec();
     let read = RangeRead {
         at: args.at.unwrap_or_default(),
         limit: if args.count { Some(0) } else { args.limit },
@@ -29,15 +32,22 @@ pub(crate) fn scan(args: ScanArgs, settings: &Settings) -> Result<(), Failure> {
         ..settings.namespace.range(range(args.range)).into()
     };
     let view = args.at.is_none() && read.can_use_view();
-    let request =
-        if view { requests::scan(read, args.stale) } else { requests::range(read, args.stale) };
-    let Streamed { position, count } = stream(request, settings, |out, page| {
-        if view { items.write(out, page) } else { items.write_records(out, page) }
-    })?;
+    let Streamed { position, count } = if args.directory.shallow {
+        directory::print(read, &prefix, &args.directory, args.stale, settings)?
+    } else {
+        let request =
+            if view { requests::scan(read, args.stale) } else { requests::range(read, args.stale) };
+        stream(request, settings, |out, page| {
+            if view { items.write(out, page) } else { items.write_records(out, page) }
+        })?
+    };
+    if count == 0 {
+        prefixes::warn_of_wildcard(&prefix, AllKeys::NoPrefix, settings);
+    }
     say(|out| match settings.mode {
         _ if !args.count => Ok(()),
         Mode::Json | Mode::Jsonl => {
-            document(out, &json::Dumped { position: position.0, keys: count })
+            document(out, &json::Counted { position: position.0, keys: count })
         }
         _ => writeln!(out, "{count}"),
     })

@@ -15,7 +15,8 @@ use wire::limits::{KEY_BYTES, LEASED_KEY_BYTES};
 
 use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
-use crate::commands::{prefixes, scans};
+use crate::commands::prefixes::{self, AllKeys};
+use crate::commands::scans::{self, directory::directory_of};
 use crate::failure::Failure;
 use crate::output::{self, json, key_count, say, size};
 
@@ -74,7 +75,7 @@ pub(crate) fn run(args: &UsageArgs, settings: &Settings) -> Result<(), Failure> 
     progress.clear();
     let total_keys = scanned?.count;
     if total_keys == 0 {
-        prefixes::warn_of_wildcard(args.prefix(), settings);
+        prefixes::warn_of_wildcard(args.prefix(), AllKeys::NoPrefix, settings);
     }
     let groups = tally.finish();
     print(&groups, settings.mode)?;
@@ -113,9 +114,7 @@ impl UsageArgs {
 
     /// Returns `key` up to and including the first separator after the prefix.
     fn group_of<'a>(&self, key: &'a [u8]) -> &'a [u8] {
-        let separators = self.separators.as_bytes();
-        let end = (self.prefix().len()..key.len()).find(|at| separators.contains(&key[*at]));
-        end.map_or(key, |end| &key[..=end])
+        directory_of(key, self.prefix().len(), self.separators.as_bytes()).unwrap_or(key)
     }
 }
 

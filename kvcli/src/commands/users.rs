@@ -154,7 +154,7 @@ fn grant(args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
     let role = role(args);
     let prefix = prefix(args)?;
     change(UserOp::Grant { name: &args.name, role, prefix }, "grant", settings)?;
-    prefixes::warn_of_wildcard(prefix, settings);
+    prefixes::warn_of_wildcard(prefix, prefixes::AllKeys::AllOption, settings);
     if !(role == Role::Admin && args.all)
         && let Ok(Identity { enforced: false, .. }) = clerk(settings)?.execute(requests::who_am_i())
     {

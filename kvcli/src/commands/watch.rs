@@ -22,7 +22,7 @@ use self::signals::Signals;
 use self::updates::Updates;
 use crate::command_line::WatchArgs;
 use crate::command_line::settings::{Settings, clerk};
-use crate::commands::scans;
+use crate::commands::{prefixes, scans};
 use crate::failure::{Failure, request_failure};
 use crate::{client, output};
 
@@ -33,10 +33,12 @@ pub(crate) fn run(args: WatchArgs, settings: &Settings) -> Result<(), Failure> {
         ));
     }
     let mirror = args.into.as_deref().map(|dir| into::open(dir, &args, settings)).transpose()?;
-    let mut clerk = clerk(settings)?;
     // The timeout is for this request. After that a watch goes on even if no node answers.
     let no_keys = requests::position(false);
-    let Records { position, .. } = client::run(&mut clerk, no_keys, settings)?;
+    let Records { position, .. } = client::run(&mut *clerk(settings)?, no_keys, settings)?;
+    let prefix = args.range.prefix.as_deref().unwrap_or_default();
+    prefixes::warn_of_wildcard_without_keys(prefix.as_encoded_bytes(), settings);
+    let mut clerk = clerk(settings)?;
     let signals = Signals::catch(args.exec.is_none() && mirror.is_none())?;
     signals.attach(&mut clerk).map_err(request_failure)?;
     let watched = match mirror {

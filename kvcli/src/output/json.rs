@@ -3,7 +3,7 @@
 
 use clerk::Tried;
 use clerk::internal::{Overview, role_name};
-pub(crate) use documents::{Event, Item, Pair, Record};
+pub(crate) use documents::{Counted, Event, Item, Pair, Record};
 use serde::Serialize;
 use wire::{HistoryStatus, MemberRole, NodeStatus, WriteOutcome};
 
@@ -40,6 +40,15 @@ impl Written {
             WriteOutcome::NotSwapped { .. } => Written { swapped: Some(false), ..document },
             WriteOutcome::Incremented { sum, .. } => Written { value: Some(sum), ..document },
             _ => document,
+        }
+    }
+
+    /// Returns the result of a delete with a condition, which has the fields of a cas, too.
+    pub(crate) fn of_conditional_delete(written: &wire::Written) -> Written {
+        Written {
+            existed: Some(written.outcome != WriteOutcome::NotSwapped { version: 0 }),
+            swapped: Some(written.outcome == WriteOutcome::Deleted),
+            ..Written::new(written)
         }
     }
 }
@@ -87,13 +96,6 @@ pub(crate) struct Warning<'a> {
 pub(crate) struct Age {
     pub(crate) position: u64,
     pub(crate) age_ms: Option<u64>,
-}
-
-/// The summary of a complete dump, or the result of `scan --count`.
-#[derive(Serialize)]
-pub(crate) struct Dumped {
-    pub(crate) position: u64,
-    pub(crate) keys: u64,
 }
 
 /// The summary of a complete load.

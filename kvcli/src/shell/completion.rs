@@ -1,9 +1,8 @@
 //! Completes commands, options and keys of the cluster.
 
-use std::ffi::{OsStr, OsString};
-use std::time::Duration;
+use std::ffi::OsString;
 
-use clerk::{Clerk, KeyRecord, Namespace, Options, Range, parse_endpoints};
+use clerk::{Namespace, Options, parse_endpoints};
 use cli::words;
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::Highlighter;
@@ -11,14 +10,10 @@ use rustyline::hint::Hinter;
 use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 
-use crate::command_line::{self, PLACEHOLDER};
+use crate::command_line;
+use crate::completion;
+use crate::completion::names::{self, Source};
 
-/// The maximum number of keys that are offered as completions.
-const KEYS_MAX: usize = 100;
-/// How long completion waits for the cluster before it offers no keys.
-const KEYS_WAIT_MAX: Duration = Duration::from_millis(500);
-/// The clap ids of the arguments that take keys or prefixes of keys.
-const KEY_ARGUMENTS: [&str; 5] = ["key", "keys", "prefix", "from", "to"];
 /// The commands that cannot run inside a shell, and so are not offered.
 const UNAVAILABLE_COMMANDS: [&str; 2] = ["shell", "demo"];
 
@@ -74,7 +69,8 @@ impl Completion {
             };
             return (begin, matching(known.clone(), &before[begin..]));
         }
-        let words::Unfinished { mut earlier, begin, word } = words::unfinished(before.as_bytes());
+        let words::Unfinished { mut earlier, begin, word, .. } =
+            words::unfinished(before.as_bytes());
         if earlier.first().is_some_and(|word| word == "kvcli") {
             earlier.remove(0);
         }
@@ -89,40 +85,23 @@ impl Completion {
                 else {
                     return (begin, Vec::new());
                 };
-                (begin, keys(&endpoints, &self.options, &namespace, &word, &before[begin..]))
+                (begin, keys(Source { endpoints, options: self.options.clone(), namespace }, &word))
             }
         }
     }
 }
 
-/// Returns the keys that begin with `prefix` as completions, from a stale read of any node.
-fn keys(
-    endpoints: &[String],
-    options: &Options,
-    namespace: &Namespace,
-    prefix: &str,
-    typed: &str,
-) -> Vec<Pair> {
-    let range =
-        Range::prefix(prefix).with_limit(KEYS_MAX as u64 + 1).with_keys_only(true).with_stale(true);
-    let Ok(clerk) =
-        Clerk::new(endpoints.iter().cloned(), options.clone().with_timeout(KEYS_WAIT_MAX))
-    else {
-        return Vec::new();
-    };
-    let Ok(scan) = clerk.scan(namespace.range(range)) else { return Vec::new() };
-    let mut keys: Vec<KeyRecord> = scan.map_while(Result::ok).collect();
-    namespace.strip(&mut keys);
-    let is_typable = |key: &String| !key.starts_with('-') && !key.chars().any(char::is_control);
-    let known = keys
-        .iter()
-        .take(KEYS_MAX)
-        .filter_map(|item| String::from_utf8(item.key.clone()).ok())
-        .filter(is_typable);
-    let mut offered = pairs(known.map(|key| words::quote(key.as_bytes())).collect());
-    if keys.len() > KEYS_MAX {
-        // These are not all keys, so their common prefix must not be inserted.
-        offered.push(Pair { display: "...".into(), replacement: typed.into() });
+/// Returns the keys and directories that begin with `typed` as completions.
+fn keys(source: Source, typed: &str) -> Vec<Pair> {
+    let is_typable = |name: &String| !name.starts_with('-') && !name.chars().any(char::is_control);
+    let found = names::find(typed.into(), || Some(source));
+    let found = found.into_iter().filter_map(|name| String::from_utf8(name).ok());
+    let found: Vec<String> = found.filter(is_typable).collect();
+    let mut offered = pairs(found.iter().map(|name| words::quote(name.as_bytes())).collect());
+    if let ([name], [pair]) = (&found[..], &mut offered[..])
+        && name.ends_with(names::SEPARATOR)
+    {
+        pair.replacement.clone_from(&pair.display); // without a space, since the word goes on
     }
     offered
 }
@@ -135,13 +114,7 @@ fn expected(earlier: &[OsString], word: &str) -> Expected {
     if earlier.first().is_some_and(|word| word == "help") {
         return Expected::Word(commands().collect());
     }
-    // Let the parser tell which argument an ordinary word would be.
-    let line = [OsStr::new("kvcli")]
-        .into_iter()
-        .chain(earlier.iter().map(OsString::as_os_str))
-        .chain([OsStr::new(PLACEHOLDER)]);
-    let matches =
-        definition.clone().ignore_errors(true).try_get_matches_from(line).unwrap_or_default();
+    let matches = completion::parse_around_cursor(earlier, &[]);
     let Some((name, arguments)) = matches.subcommand() else {
         return Expected::Word(match word.starts_with('-') {
             true => options(&definition),
@@ -154,15 +127,8 @@ fn expected(earlier: &[OsString], word: &str) -> Expected {
     if word.starts_with('-') && !earlier.iter().any(|word| word == "--") {
         return Expected::Word(definition.find_subcommand(name).map(options).unwrap_or_default());
     }
-    let is_plain = |id: &&str| {
-        arguments
-            .try_get_raw(id)
-            .ok()
-            .flatten()
-            .is_some_and(|mut values| values.any(|value| value == PLACEHOLDER))
-    };
     let given = |id| arguments.try_get_one::<String>(id).ok().flatten().cloned();
-    match KEY_ARGUMENTS.iter().any(is_plain) {
+    match completion::is_at_key(arguments) {
         true => Expected::Key { namespace: given("namespace"), endpoints: given("endpoints") },
         false => Expected::Word(Vec::new()), // values are not completed
     }
@@ -241,6 +207,8 @@ mod tests {
             "ls --limit 3 --from",
             "scan --to",
             "get --",
+            "ttl",
+            "expire",
         ] {
             assert_eq!(
                 expected(&line(before), "k"),
@@ -252,9 +220,17 @@ mod tests {
             let there = Expected::Key { namespace: Some("n".into()), endpoints: Some("a".into()) };
             assert_eq!(expected(&line(before), "k"), there, "{before}");
         }
-        for before in
-            ["put k", "scan --limit", "get --timeout", "cas --expect", "load", "status", "unknown"]
-        {
+        for before in [
+            "put k",
+            "expire k",
+            "revert k --to",
+            "scan --limit",
+            "get --timeout",
+            "cas --expect",
+            "load",
+            "status",
+            "unknown",
+        ] {
             assert!(matches!(expected(&line(before), "k"), Expected::Word(_)), "{before}");
         }
     }

@@ -23,6 +23,7 @@ pub use escape::{escape, escape_controls, one_line, printable_lines, printable_m
 pub use failure::{Failure, OutputExit};
 pub use memory::{are_sockets_charged, memory_limit};
 pub use new_file::{NewFile, NewFileError};
+pub use pages::Completers;
 pub use program::Program;
 pub use progress::Progress;
 pub use service::Service;

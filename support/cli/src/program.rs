@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Command, Parser};
 
 use crate::failure::{CLOSED_PIPE, Failure};
-use crate::pages::write_pages_if_asked;
+use crate::pages::{Completers, write_pages_if_asked};
 use crate::usage::printable_usage;
 use crate::variables::unknown_option_variables;
 
@@ -21,6 +21,8 @@ pub struct Program {
     pub usage_code: u8,
     /// Prints a message to standard error. It must not panic.
     pub report: fn(&str),
+    /// What the program adds to its generated shell completions.
+    pub completers: Option<Completers>,
 }
 
 impl Program {
@@ -34,7 +36,7 @@ impl Program {
             report(&format!("this is a bug: {panic}").replace('\n', "\n  "));
             std::process::exit(INTERNAL_ERROR);
         }));
-        write_pages_if_asked(self.definition, self.usage_code).unwrap_or_else(|| command().into())
+        write_pages_if_asked(self).unwrap_or_else(|| command().into())
     }
 
     /// Parses the arguments of this process, and runs `command` with them inside [`Program::run`].

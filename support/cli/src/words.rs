@@ -22,7 +22,7 @@ pub struct Unclosed(char);
 /// # Errors
 /// If a quote is not closed.
 pub fn split(line: &[u8]) -> Result<Vec<OsString>, Unclosed> {
-    let Scanned { words, quote, .. } = scan(line);
+    let Scanned { words, quote, .. } = scan(line, |_, _| None);
     match quote {
         Some(quote) => Err(Unclosed(quote.into())),
         None => Ok(words.into_iter().map(|(_, word)| OsString::from_vec(word)).collect()),
@@ -56,14 +56,41 @@ pub struct Unfinished {
     pub begin: usize,
     /// The last word so far, which is empty after a blank.
     pub word: Vec<u8>,
+    /// The quote that is still open.
+    pub quote: Option<u8>,
+}
+
+/// A place in a word at which a shell may expand something.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Place {
+    WordStart,
+    Unquoted,
+    InDoubleQuotes,
+}
+
+/// A part of a line that a shell replaces, such as a variable.
+#[derive(Debug)]
+pub struct Expansion {
+    /// The length of the part in the line, at least 1.
+    pub len: usize,
+    pub replacement: Vec<u8>,
 }
 
 /// Splits a line that is still being typed, for tab completion.
 pub fn unfinished(line: &[u8]) -> Unfinished {
-    let Scanned { mut words, in_word, .. } = scan(line);
+    unfinished_with(line, |_, _| None)
+}
+
+/// Splits a line like [`unfinished`], for a shell with expansions. `expand` gets the rest of the
+/// line wherever one may begin.
+pub fn unfinished_with(
+    line: &[u8],
+    expand: impl Fn(&[u8], Place) -> Option<Expansion>,
+) -> Unfinished {
+    let Scanned { mut words, in_word, quote } = scan(line, expand);
     let (begin, word) = words.pop_if(|_| in_word).unwrap_or((line.len(), Vec::new()));
     let earlier = words.into_iter().map(|(_, word)| OsString::from_vec(word)).collect();
-    Unfinished { earlier, begin, word }
+    Unfinished { earlier, begin, word, quote }
 }
 
 struct Scanned {
@@ -75,7 +102,7 @@ struct Scanned {
     quote: Option<u8>,
 }
 
-fn scan(line: &[u8]) -> Scanned {
+fn scan(line: &[u8], expand: impl Fn(&[u8], Place) -> Option<Expansion>) -> Scanned {
     let mut scanned = Scanned { words: Vec::new(), in_word: false, quote: None };
     let mut bytes = line.iter().copied().enumerate();
     while let Some((at, byte)) = bytes.next() {
@@ -86,7 +113,20 @@ fn scan(line: &[u8]) -> Scanned {
         if !std::mem::replace(&mut scanned.in_word, true) {
             scanned.words.push((at, Vec::new())); // also for '', which is a word
         }
-        let Some((_, word)) = scanned.words.last_mut() else { continue };
+        let Some((begin, word)) = scanned.words.last_mut() else { continue };
+        let expansion = match scanned.quote {
+            None if at == *begin => expand(&line[at..], Place::WordStart),
+            None => expand(&line[at..], Place::Unquoted),
+            Some(b'"') => expand(&line[at..], Place::InDoubleQuotes),
+            Some(_) => None,
+        };
+        if let Some(Expansion { len, replacement }) = expansion {
+            word.extend(replacement);
+            for _ in 1..len {
+                bytes.next();
+            }
+            continue;
+        }
         match (scanned.quote, byte) {
             (Some(open), byte) if byte == open => scanned.quote = None,
             (None, b'\'' | b'"') => scanned.quote = Some(byte),

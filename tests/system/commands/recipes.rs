@@ -41,6 +41,12 @@ fn the_unique_numbers_recipe_counts_up_from_1() {
 }
 
 #[test]
+fn the_rate_limit_recipe_refuses_the_fourth_request_of_a_window() {
+    let served = "served\n".repeat(3);
+    assert!(run("A rate limit", "true").starts_with(&(served + "refused, try again in ")));
+}
+
+#[test]
 fn the_import_recipe_loads_external_data_as_keys() {
     assert_eq!(
         run("Data from elsewhere", "true"),

@@ -15,6 +15,7 @@ use wire::Change;
 use super::reads::{self, ask};
 use crate::command_line::Mode;
 use crate::command_line::settings::Settings;
+use crate::commands::prefixes;
 use crate::commands::stored_key;
 use crate::failure::Failure;
 use crate::output::{self, document, json};
@@ -69,6 +70,9 @@ pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure
     }
     if printer.first.is_some() {
         return Ok(());
+    }
+    if is_prefix {
+        prefixes::warn_of_wildcard_without_keys(name.as_bytes(), settings);
     }
     let what = match &args.user {
         Some(user) => format!("no changes by {}", escape(user.as_bytes())),

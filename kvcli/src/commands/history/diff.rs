@@ -17,6 +17,7 @@ use self::table::Table;
 use super::reads::Records;
 use crate::command_line::settings::Settings;
 use crate::command_line::{Mode, parse_at};
+use crate::commands::prefixes;
 use crate::failure::Failure;
 use crate::output::{self, document, json};
 
@@ -33,8 +34,8 @@ pub(crate) struct DiffArgs {
 }
 
 pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
-    let keys =
-        RangeRead::prefix(settings.namespace.key(args.prefix.unwrap_or_default().as_bytes()));
+    let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+    let keys = RangeRead::prefix(settings.namespace.key(prefix));
     let mut differences =
         Differences::open(keys, Sides { before: args.at, after: args.until }, settings)?;
     let mut out = BufWriter::new(io::stdout().lock());
@@ -47,6 +48,9 @@ pub(crate) fn run(args: DiffArgs, settings: &Settings) -> Result<(), Failure> {
     out.flush()?;
     let Sides { before: Index(from), after: Index(to) } = differences.positions();
     let Counts { added, changed, removed } = counts;
+    if added + changed + removed == 0 {
+        prefixes::warn_of_wildcard_without_keys(prefix, settings);
+    }
     let summary = format!(
         "from position {from} to {to}: {added} added, {changed} changed, {removed} removed"
     );

@@ -88,7 +88,8 @@ pub(crate) fn run(args: &RevertArgs, settings: &Settings) -> Result<(), Failure>
     let Plan { steps, expired, left_alone, seen, source } = plan(keys, args, settings)?;
     if steps.is_empty() && expired == 0 && left_alone == 0 {
         prefixes::suggest_prefix(args.key.as_deref().unwrap_or_default().as_bytes(), settings);
-        prefixes::warn_of_wildcard(args.prefix.as_deref().unwrap_or_default().as_bytes(), settings);
+        let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+        prefixes::warn_of_wildcard(prefix, prefixes::AllKeys::AllOption, settings);
     }
     let mut outcome = Outcome::new("reverted", Skipped { expired, conflicts: 0 });
     if !args.consent.ask("revert", &steps, settings.mode)? {

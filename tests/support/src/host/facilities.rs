@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use super::succeeds;
 
 /// The external programs that some tests need, each with the Debian package that provides it.
-const PACKAGES: [(&str, &str); 31] = [
+const PACKAGES: [(&str, &str); 32] = [
     ("age", "age"),
     ("ansible-lint", "ansible-lint"),
     ("ansible-playbook", "ansible-core"),
@@ -41,6 +41,7 @@ const PACKAGES: [(&str, &str); 31] = [
     ("systemd-analyze", "systemd"),
     ("unshare", "util-linux"),
     ("yq", "yq"),
+    ("zsh", "zsh"),
 ];
 
 /// Returns the packages that tests need and that are not installed.
@@ -146,6 +147,7 @@ fn probe(facility: &str) -> Option<&'static str> {
             succeeds("unshare --net ip tuntap add kv0 mode tun"),
         ),
         "userns" => ("root, iproute2 and user namespaces for ordinary users", succeeds(USERNS)),
+        "zsh" => ("zsh", succeeds("zsh --version")),
         _ => panic!("no such facility: {facility}"),
     };
     (!works).then_some(need)
