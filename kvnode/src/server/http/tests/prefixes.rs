@@ -117,12 +117,16 @@ fn writes_during_the_initial_list_of_a_watch_are_reported_once_and_after_it() {
     let mut expected = vec!["state".to_owned()];
     expected.extend(keys.iter().map(|key| format!("exists {key}")));
     expected.push(format!("complete #{listed}"));
+    let mut changes = Vec::new();
     for (method, key) in [("DELETE", "a/73"), ("PUT", "a/99"), ("PUT", "a/10")] {
         host.ask("PUT /kv/b").expect(204);
         host.ask(&format!("{method} /kv/{key}")).expect(204);
-        expected.push(format!("{} {key} #{}", method.to_lowercase(), host.applied().0));
+        changes.push(format!("{} {key} #{}", method.to_lowercase(), host.applied().0));
     }
     assert_eq!(Vec::from_iter(expected.iter().map(|_| watcher.next(&mut host))), expected);
+    // If the watch has lost those changes, it reports these instead of waiting for ever.
+    host.write_natively(Op::put(b"a/later", b""), 3);
+    assert_eq!(watcher.take::<3>(&mut host)[..], changes);
 }
 
 #[test]
