@@ -1,5 +1,8 @@
 //! The command line as defined with clap. docs/reference/commands.md has what scripts may rely on.
 
+mod cluster_args; // of `member` and `cluster`
+mod key_args; // of writes, scans and watches
+mod lease_args; // of leases and locks
 pub(crate) mod local_node; // the node that the package runs on this machine
 pub(crate) mod parse; // refuses options in place of values
 pub(crate) mod settings; // the settings of a command
@@ -18,10 +21,11 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use clerk::ResumeToken;
 use tls_files::TlsArgs;
 pub(crate) use when::parse_at;
-use wire::address::{Address, parse_member};
-use wire::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, TTL_MS_MAX, TTL_MS_MIN};
-use wire::{At, LeaseId, NewLease};
+use wire::At;
 
+pub(crate) use self::cluster_args::{ClusterCommand, MemberCommand, Pin};
+pub(crate) use self::key_args::{DeleteArgs, Expected, RangeArgs, ScanArgs, WatchArgs, Write};
+pub(crate) use self::lease_args::{LeaseArgs, LeaseCommand, LockArgs, parse_lease, parse_ttl};
 use crate::commands::backups::BackupArgs;
 use crate::commands::bench::BenchArgs;
 use crate::commands::dump::DumpArgs;
@@ -30,7 +34,6 @@ use crate::commands::history::diff::DiffArgs;
 use crate::commands::history::revert::RevertArgs;
 use crate::commands::load::LoadArgs;
 use crate::commands::push::PushArgs;
-use crate::commands::scans::directory::DirectoryArgs;
 use crate::commands::ttl::ExpireArgs;
 use crate::commands::usage::UsageArgs;
 use crate::commands::users::UserArgs;
@@ -519,198 +522,6 @@ pub(crate) enum Command {
     Demo(DemoArgs),
 }
 
-#[derive(Subcommand, Debug)]
-pub(crate) enum MemberCommand {
-    /// List the members, with their addresses and the problems of those that are not ready.
-    List,
-    /// Add a member, and print the command that starts it. It becomes a voter by itself when it has
-    /// caught up.
-    Add {
-        /// Its name, and the address at which the other nodes reach it.
-        #[arg(value_name = "NAME=HOST:PORT", value_parser = parse_member)]
-        member: (String, Address),
-        /// Keep it a learner: it has all data, and does not vote.
-        #[arg(long)]
-        learner: bool,
-    },
-    /// Make a learner a voter.
-    Promote {
-        /// The learner.
-        name: String,
-        /// Even if it is behind, or if too few voters answer.
-        #[arg(long)]
-        force: bool,
-    },
-    /// Remove a member permanently. Its data directory cannot be used afterwards.
-    Remove {
-        /// The member.
-        name: String,
-        /// Even if too few of the remaining voters answer. Then nothing can be written until they
-        /// do.
-        #[arg(long)]
-        force: bool,
-    },
-    /// Replace a lost member with a new machine, and print the command that starts it.
-    Replace {
-        /// The lost member.
-        old: String,
-        /// The new member: its name and address may be those of the old one.
-        #[arg(value_name = "NAME=HOST:PORT", value_parser = parse_member)]
-        member: (String, Address),
-        /// Even if the old member still answers, or if too few voters do.
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct LockArgs {
-    /// Any bytes, at most 64 KiB. With --list: a prefix of the names.
-    #[arg(required_unless_present = "list")]
-    pub(crate) name: Option<OsString>,
-    /// Take a shared lock: other clients with --shared can hold it at the same time.
-    #[arg(long)]
-    pub(crate) shared: bool,
-    /// Take one of the N slots of a semaphore. All its clients must give the same N.
-    #[arg(
-        long,
-        value_name = "N",
-        value_parser = clap::value_parser!(u32).range(1..),
-        conflicts_with = "shared"
-    )]
-    pub(crate) slots: Option<u32>,
-    /// A value of at most 1 KiB that --list shows, such as the address of this machine.
-    #[arg(long)]
-    pub(crate) value: Option<OsString>,
-    /// How long the lock lasts without a renewal, for example if this machine is lost.
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = parse_lock_ttl)]
-    pub(crate) ttl: Duration,
-    /// Exit with 1 if it is not free within this time; 0s: at once. By default, wait indefinitely.
-    #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
-    pub(crate) wait: Option<Duration>,
-    /// Exit with CODE instead of 1 if the lock is not free within --wait.
-    #[arg(short = 'E', long, value_name = "CODE")]
-    pub(crate) conflict_exit_code: Option<u8>,
-    /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock
-    /// expires sooner.
-    #[arg(
-        long,
-        value_name = "TIME",
-        default_value = "10s",
-        value_parser = cli::parse_duration,
-        requires = "command"
-    )]
-    pub(crate) grace: Duration,
-    /// List the holders and waiters of locks.
-    #[arg(
-        long,
-        conflicts_with_all = [
-            "shared", "slots", "value", "ttl", "wait", "conflict_exit_code", "command"
-        ]
-    )]
-    pub(crate) list: bool,
-    /// The program, and its arguments.
-    #[arg(last = true, value_name = "COMMAND")]
-    pub(crate) command: Vec<OsString>,
-}
-
-#[derive(Subcommand, Debug)]
-pub(crate) enum LeaseCommand {
-    /// Grant a lease, and print its ID.
-    Grant {
-        /// How long it lasts without a renewal: 500ms, 10s, 1h.
-        #[arg(value_name = "TIME", value_parser = parse_ttl)]
-        ttl: Duration,
-    },
-    /// Renew a lease: restart its TTL. Exits 1 if it has ended.
-    Keep {
-        /// As printed by `grant`.
-        #[arg(value_name = "ID", value_parser = parse_lease)]
-        lease: LeaseId,
-        /// Renew at this interval until Ctrl-C (130), or until no renewal has succeeded for a whole
-        /// TTL (3 or 4). A third of the TTL is a good choice.
-        #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
-        every: Option<Duration>,
-    },
-    /// End a lease now, and delete its keys. Exits 1 if it has ended.
-    Revoke {
-        /// As printed by `grant`.
-        #[arg(value_name = "ID", value_parser = parse_lease)]
-        lease: LeaseId,
-    },
-    /// Print the keys of a lease. Exits 1 if it has ended.
-    Keys {
-        /// As printed by `grant`.
-        #[arg(value_name = "ID", value_parser = parse_lease)]
-        lease: LeaseId,
-    },
-    /// List all leases with their remaining time.
-    List,
-}
-
-#[derive(Subcommand, Debug)]
-pub(crate) enum ClusterCommand {
-    /// Print the level, and the highest one that all members support.
-    Level,
-    /// Keep the level at N while an upgrade is tried, so that a downgrade remains possible; `none`
-    /// lets it rise again.
-    PinLevel {
-        /// The present level or a higher one, or `none`.
-        #[arg(value_name = "N|none", value_parser = parse_pin)]
-        level: Pin,
-    },
-    /// Print how far back the history of the keys reaches, or set its size and age.
-    History {
-        /// The memory that it may take on each node, from 4MiB to 1GiB; 0 keeps it out of
-        /// snapshots. Small machines lower it further.
-        #[arg(value_parser = parse_budget)]
-        bytes: Option<u64>,
-        /// For how long all changes are kept if they fit. A new cluster keeps them for 10m.
-        #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
-        age: Option<Duration>,
-    },
-    /// List the archives for which the nodes keep log, with their ages.
-    Archive {
-        /// Keep no more log for this archive, unless an archiver reports it again.
-        #[arg(long, value_name = "ID", value_parser = parse_archive_id)]
-        forget: Option<wire::ArchiveId>,
-    },
-}
-
-/// The argument of `cluster pin-level`: a level, or `none`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Pin {
-    Unpinned,
-    At(u16),
-}
-
-fn parse_archive_id(text: &str) -> Result<wire::ArchiveId, &'static str> {
-    text.parse().map_err(|_| "expected the first column of `kvcli cluster archive`")
-}
-
-fn parse_budget(text: &str) -> Result<u64, String> {
-    cli::parse_size(text)
-        .ok()
-        .filter(|bytes| *bytes == 0 || (HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(bytes))
-        .ok_or_else(|| {
-            format!(
-                "expected a size from {}MiB to {}GiB, or 0",
-                HISTORY_BYTES_MIN >> 20,
-                HISTORY_BYTES_MAX >> 30
-            )
-        })
-}
-
-fn parse_pin(text: &str) -> Result<Pin, String> {
-    match text {
-        "none" => Ok(Pin::Unpinned),
-        number => number
-            .parse()
-            .map(Pin::At)
-            .map_err(|_| "a level is a number from 1, or `none`".to_owned()),
-    }
-}
-
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
     /// Keep the cluster's data in DIR, which must be empty or not exist yet, and print how to start
@@ -722,185 +533,9 @@ pub(crate) struct DemoArgs {
     pub(crate) etcd: bool,
 }
 
-/// The arguments for the key and the value, shared by `put`, `append` and `cas`.
-#[derive(Args, Debug)]
-pub(crate) struct Write {
-    /// Any bytes, at most 64 KiB.
-    pub(crate) key: OsString,
-    /// Any bytes, at most 1.5 MiB; required unless --file is given. `-`: all of standard input,
-    /// nothing added or removed.
-    #[arg(allow_hyphen_values = true, conflicts_with = "file")]
-    pub(crate) value: Option<OsString>,
-    /// Read the value from FILE.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) file: Option<PathBuf>,
-    /// Store VALUE literally, even if it is `-`.
-    #[arg(long, requires = "value", conflicts_with = "file")]
-    pub(crate) literal: bool,
-}
-
-impl Write {
-    pub(crate) fn reads_stdin(&self) -> bool {
-        self.file.is_none()
-            && !self.literal
-            && self.value.as_ref().is_some_and(|value| value == "-")
-    }
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct DeleteArgs {
-    /// Any bytes, at most 64 KiB.
-    #[arg(required_unless_present_any = ["prefix", "all"])]
-    pub(crate) key: Option<OsString>,
-    /// Delete all keys with this prefix atomically, and print their number.
-    #[arg(long, value_name = "PREFIX", allow_hyphen_values = true, conflicts_with = "key")]
-    pub(crate) prefix: Option<OsString>,
-    /// Delete all keys, or all keys of the namespace.
-    #[arg(long, conflicts_with_all = ["key", "prefix"])]
-    pub(crate) all: bool,
-    /// Print how many keys there are, and delete none.
-    #[arg(long, conflicts_with = "key")]
-    pub(crate) dry_run: bool,
-    /// Do not ask on a terminal, even if the delete may be too large to be undone.
-    #[arg(short, long, conflicts_with = "key")]
-    pub(crate) yes: bool,
-    /// Exit 1 if there was no such key.
-    #[arg(long)]
-    pub(crate) must_exist: bool,
-    /// Delete KEY only if it has exactly this value.
-    #[arg(
-        long,
-        value_name = "OLD",
-        allow_hyphen_values = true,
-        conflicts_with_all = ["prefix", "all", "version"]
-    )]
-    pub(crate) expect: Option<OsString>,
-    /// Delete KEY only if it is at this version, which `get -o json` prints.
-    #[arg(
-        long,
-        value_name = "N",
-        value_parser = clap::value_parser!(u64).range(1..),
-        conflicts_with_all = ["prefix", "all"]
-    )]
-    pub(crate) version: Option<u64>,
-}
-
-/// The options that make a written key expire.
-#[derive(Args, Clone, Copy, Default, Debug)]
-#[group(multiple = false)]
-pub(crate) struct LeaseArgs {
-    /// Delete KEY after this time, unless it is written again: 500ms, 10s, 1h.
-    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
-    pub(crate) ttl: Option<Duration>,
-    /// Delete KEY when this lease ends, unless it is written again.
-    #[arg(long, value_name = "ID", value_parser = parse_lease)]
-    pub(crate) lease: Option<LeaseId>,
-}
-
-impl LeaseArgs {
-    pub(crate) fn chosen(self) -> Option<NewLease> {
-        self.ttl.map(NewLease::from).or(self.lease.map(NewLease::from))
-    }
-
-    /// Formats these options for a resume command, with a trailing space unless there are none.
-    pub(crate) fn repeat(self) -> String {
-        match self {
-            LeaseArgs { ttl: Some(ttl), .. } => format!("--ttl={} ", compact_duration(ttl)),
-            LeaseArgs { lease: Some(lease), .. } => format!("--lease={lease} "),
-            LeaseArgs { .. } => String::new(),
-        }
-    }
-}
-
 /// Formats a duration without spaces, such as `1m30s`, so that it is a single argument.
 pub(crate) fn compact_duration(time: Duration) -> String {
     humantime::format_duration(time).to_string().replace(' ', "")
-}
-
-/// The condition of a cas; exactly one is given.
-#[derive(Args, Debug)]
-#[group(required = true, multiple = false)]
-pub(crate) struct Expected {
-    /// Write only if KEY has exactly this value.
-    #[arg(long, value_name = "OLD", allow_hyphen_values = true)]
-    pub(crate) expect: Option<OsString>,
-    /// Write only if KEY is at this version, which `get -o json` prints.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) version: Option<u64>,
-    /// Write only if KEY does not exist.
-    #[arg(long)]
-    pub(crate) absent: bool,
-}
-
-/// The arguments that select a range of keys, shared by `scan` and `watch`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct RangeArgs {
-    /// Only keys with this prefix.
-    pub(crate) prefix: Option<OsString>,
-    /// Only keys from this one on.
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
-    pub(crate) from: Option<OsString>,
-    /// Only keys before this one.
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
-    pub(crate) to: Option<OsString>,
-    /// Leave the values out.
-    #[arg(long)]
-    pub(crate) keys_only: bool,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct ScanArgs {
-    #[command(flatten)]
-    pub(crate) range: RangeArgs,
-    /// Print at most this many keys.
-    #[arg(long, value_name = "N")]
-    pub(crate) limit: Option<u64>,
-    /// Read from any node without waiting for a majority. The data may be stale; its age is printed
-    /// on standard error.
-    #[arg(long)]
-    pub(crate) stale: bool,
-    /// Read the past: a position, an age such as 10m, or a time such as 14:30.
-    /// Exits 7 if it is no longer kept.
-    #[arg(long, value_name = "WHEN", value_parser = parse_at)]
-    pub(crate) at: Option<At>,
-    /// Begin with the last key.
-    #[arg(long, conflicts_with = "stale")]
-    pub(crate) reverse: bool,
-    /// Print only the number of keys.
-    #[arg(long, conflicts_with_all = ["limit", "reverse", "stale"])]
-    pub(crate) count: bool,
-    #[command(flatten)]
-    pub(crate) directory: DirectoryArgs,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct WatchArgs {
-    #[command(flatten)]
-    pub(crate) range: RangeArgs,
-    /// Start after this position, for example where an earlier watch has ended. Exits 7 if no node
-    /// keeps these changes any more [default: from now on].
-    #[arg(long, value_name = "POSITION")]
-    pub(crate) since: Option<u64>,
-    /// Print the existing keys first, then every later change. With --since: only if the changes
-    /// since then are no longer kept.
-    #[arg(long)]
-    pub(crate) with_state: bool,
-    /// Exit after this many changes. Those of one transaction are not separated.
-    #[arg(long, value_name = "N")]
-    pub(crate) limit: Option<u64>,
-    /// Run COMMAND in a shell for each change, instead of printing it: KV_EVENT, KV_KEY, KV_VERSION
-    /// and KV_POSITION are set, and the value is its standard input.
-    #[arg(long, value_name = "COMMAND")]
-    pub(crate) exec: Option<OsString>,
-    /// Keep DIR equal to the keys that begin with PREFIX: a file for each, named by the rest of the
-    /// key. COMMAND then runs after the start, and once for each group of changes that has changed
-    /// a file.
-    #[arg(
-        long,
-        value_name = "DIR",
-        conflicts_with_all = ["from", "to", "keys_only", "since", "with_state"]
-    )]
-    pub(crate) into: Option<PathBuf>,
 }
 
 /// The output format.
@@ -959,38 +594,6 @@ impl Command {
             _ => None,
         }
     }
-}
-
-/// Parses the TTL of a lease. Fails with a message if it is not a duration within the limits of a
-/// lease.
-pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
-    let ttl = parse_timeout(text)?;
-    match ttl.as_millis() {
-        ms if ms < TTL_MS_MIN.into() => {
-            Err(format!("{text:?} is too short: a lease lasts at least {TTL_MS_MIN}ms"))
-        }
-        ms if ms > TTL_MS_MAX.into() => {
-            Err(format!("{text:?} is too long: a lease lasts at most ten years"))
-        }
-        _ => Ok(ttl),
-    }
-}
-
-/// Parses the TTL of a lock. It must be at least a second, to leave time for stopping the command
-/// before the lock expires.
-fn parse_lock_ttl(text: &str) -> Result<Duration, String> {
-    let ttl = parse_ttl(text)?;
-    if ttl < Duration::from_secs(1) {
-        Err(format!("{text:?} is too short: a lock lasts at least 1s"))
-    } else {
-        Ok(ttl)
-    }
-}
-
-pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
-    text.parse()
-        .map(LeaseId)
-        .map_err(|_| "the ID of a lease is a number, as `kvcli lease grant` prints it".to_owned())
 }
 
 /// Parses a duration such as `300ms`, `5s` or `1m 30s`. Fails with a message if it is malformed or
