@@ -35,6 +35,16 @@ class Watches(Case):
         changes = self.watch(self.client(proxy.url), self.name, since=since)
         self.assertEqual([change.text for change in islice(changes, 5)], [*"12345"])
 
+    def test_a_stream_that_breaks_between_the_pages_of_a_transaction_repeats_nothing(self):
+        since = self.kv.scan(self.name).position
+        puts = [{"op": "put", "key": self.name + n, "value": n * 200_000} for n in "1234"]
+        self.kv.txn([], puts)
+        self.kv.put(self.name, "5")
+        proxy = self.proxy()
+        proxy.faults["GET"] = iter([break_after(b'"value":"4')])
+        changes = self.watch(self.client(proxy.url), self.name, since=since)
+        self.assertEqual([change.text[0] for change in islice(changes, 5)], [*"12345"])
+
     def test_the_position_of_a_watch_passes_a_transaction_only_with_its_last_change(self):
         changes = self.watch(self.kv, self.name)
         self.kv.txn([], [{"op": "put", "key": self.name + n, "value": n} for n in "12"])

@@ -1,5 +1,6 @@
 """A watch, which reads server-sent events and resumes at another node when its stream ends."""
 
+import bisect
 import contextlib
 import json
 import threading
@@ -103,20 +104,26 @@ class Stream:
         self._response = reply.response
         self._lines: deque[bytes] = deque()
         self._partial_line = b""
+        # The events that were read, but that no id has covered yet.
+        self._pending: list[Event] = []
 
     def read_batch(self, timeout: float) -> tuple[list[Event], int]:
-        """Returns the events before the next id, and that id.
+        """Reads the next id, and returns the events up to that position, and the id.
 
-        A watch can resume only at an id, so the events of an incomplete batch must not be used.
+        A watch can resume only at an id, so later events are held back. A large transaction has
+        some that come before an id which does not cover them.
         """
         connection = self._response.connection
         if socket := getattr(connection, "sock", None):
             socket.settimeout(max(timeout, 0.001))
-        events = []
         while not (line := self._read_line()).startswith(b"id:"):
             if line.startswith(b"data:"):
-                events.append(Event(json.loads(line.removeprefix(b"data:"))))
-        return events, int(line.removeprefix(b"id:"))
+                self._pending.append(Event(json.loads(line.removeprefix(b"data:"))))
+        reached = int(line.removeprefix(b"id:"))
+        count = bisect.bisect(self._pending, reached, key=lambda event: event.position)
+        events = self._pending[:count]
+        del self._pending[:count]
+        return events, reached
 
     def interrupt(self) -> None:
         # urllib3 raises one of these if the response has ended already.
