@@ -160,6 +160,8 @@ class BadInput(Case):
             (TypeError, "prefix must be", lambda: kv.delete_prefix(None)),
             (TypeError, "ttl must be a number", lambda: kv.put("k", "v", ttl="5s")),
             (ValueError, "ttl must be 0 or more", lambda: kv.put("k", "v", ttl=-1)),
+            (TypeError, "at must be a position", lambda: kv.get("k", at=1.5e9)),
+            (TypeError, "with kv.lease", lambda: kv.put("k", "v", lease=kv.lease())),
             (TypeError, "if_version", lambda: kv.put("k", "v", if_version="1")),
             (TypeError, "amount must be int", lambda: kv.incr("k", "")),
             (TypeError, "lists of dicts", lambda: kv.txn({"key": "k", "absent": True})),
@@ -169,6 +171,13 @@ class BadInput(Case):
         ]:
             self.assertRaisesRegex(error, words, call)
         self.assertEqual(proxy.requests, [])
+
+    def test_a_record_has_the_seconds_that_its_key_has_left(self):
+        self.kv.put(self.name, "v")
+        self.assertIsNone(self.kv.get(self.name).ttl)
+        self.kv.put(self.name, "v", ttl=100_000)
+        for record in self.kv.get(self.name), *self.kv.scan(self.name):
+            self.assertAlmostEqual(record.ttl, 100_000, delta=10_000)
 
     def test_a_ttl_of_0_is_refused_and_not_taken_for_none(self):
         self.assertRaisesRegex(kvraft.Refused, "ttl", self.kv.put, self.name, "v", ttl=0)

@@ -25,6 +25,12 @@ class Tls(Case):
         with mock.patch.dict(os.environ, KVRAFT_TOKEN=TOKEN, SSL_CERT_FILE=str(CA)):
             self.assertEqual(self.client(None).incr("app/" + self.name), 1)
 
+    def test_a_change_names_the_user_of_the_token(self):
+        kv = self.client(ca=CA, token=TOKEN)
+        with kv.watch("app/" + self.name, timeout=PATIENCE) as changes:
+            kv.put("app/" + self.name, "1")
+            self.assertEqual(next(changes).user, "ann")
+
     def test_missing_rights_and_wrong_tokens_are_not_done(self):
         for token, status in (TOKEN, 403), ("wrong", 401), (None, 401):
             with self.assertRaises(kvraft.Refused) as raised:

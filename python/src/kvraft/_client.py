@@ -13,6 +13,7 @@ from ._encoding import (
     check_seconds,
     duration,
     integer,
+    moment,
     path_of,
     to_bytes,
     to_field,
@@ -85,7 +86,7 @@ class Client:
         `at` reads the past, at a position, an age such as "10m", or a time with its offset. With
         `stale`, a node answers from its own copy, even without a leader.
         """
-        target = with_query(path_of("/kv/", "key", key), {"at": at, "stale": stale})
+        target = with_query(path_of("/kv/", "key", key), {"at": moment(at), "stale": stale})
         reply = self._transport.send("GET", target, accept=[404])
         if at is None and not stale:
             self._transport.remember(reply)
@@ -119,7 +120,7 @@ class Client:
             "after": None if after is None else to_bytes("key", after),
             "limit": limit,
             "cut": cut,
-            "at": at,
+            "at": moment(at),
             "stale": stale,
         }
         reply = self._transport.send("GET", with_query("/kv/", query))
@@ -178,6 +179,8 @@ class Client:
         The key expires after `ttl` seconds, or with `lease`. Raises ConditionFailed unless the key
         has the version `if_version`, or if it exists in spite of `if_absent`.
         """
+        if not isinstance(lease, Lease | str | int | None):
+            raise TypeError("lease must be an id, or the result of `with kv.lease() as lease`")
         query = {
             "ttl": None if ttl is None else duration("ttl", ttl),
             "lease": lease.id if isinstance(lease, Lease) else lease,

@@ -42,6 +42,11 @@ class Record(Document):
         """The lease with which the key expires, if it has one."""
         return self.get("lease_id")
 
+    @property
+    def ttl(self) -> float | None:
+        """The seconds that the key had left when it was read, if it has a lease."""
+        return self["remaining_ms"] / 1000 if "remaining_ms" in self else None
+
 
 class Event(Document):
     """A change of a key. The value of an `append` is only the appended part."""
@@ -59,6 +64,11 @@ class Event(Document):
     def position(self) -> int:
         """The position in the log, which the changes of one transaction share."""
         return int(self["position"])
+
+    @property
+    def user(self) -> str | None:
+        """The user who has made the change, if it has one."""
+        return self.get("user")
 
 
 class Claim(Document):

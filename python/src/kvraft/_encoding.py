@@ -46,6 +46,14 @@ def integer(what: str, number: int) -> str:
     return f"{number:d}"
 
 
+def moment(at: int | str | None) -> int | str | None:
+    """Returns `at`, unless its type could be taken for another moment than the caller means."""
+    if at is None or isinstance(at, int | str):
+        return at
+    wanted = 'a position, or text such as "10m" or "2027-01-31T14:30:00Z"'
+    raise TypeError(f"at must be {wanted}, not {type(at).__name__}")
+
+
 def duration(what: str, seconds: float) -> str:
     """Returns a number of seconds in the notation of the API."""
     check_seconds(what, seconds)
