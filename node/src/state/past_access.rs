@@ -52,9 +52,12 @@ impl VisibleFrom {
         let range = KeyRange::of_events(read);
         let page = match read.since {
             Some(since) if first <= since => keyspace.events(read, user, now, allowance),
-            Some(since) => VisibleFrom(first.prev())
-                .check(keyspace, range, since)
-                .and_then(|()| keyspace.events(read, user, now, allowance)),
+            Some(since) => VisibleFrom(first.prev()).check(keyspace, range, since).and_then(|()| {
+                // Even the place at which a page ends would tell who has made a hidden change.
+                let later =
+                    user.map(|_| EventsRead { since: Some(first), cursor: None, ..read.clone() });
+                keyspace.events(later.as_ref().unwrap_or(read), user, now, allowance)
+            }),
             None => {
                 let since = Some(first.max(keyspace.oldest(range)));
                 keyspace.events(&EventsRead { since, ..read.clone() }, user, now, allowance)
@@ -71,9 +74,6 @@ impl VisibleFrom {
                 ..KeyRecord::default()
             });
             event.user = None;
-        }
-        if user.is_some() {
-            page.events.retain(|event| event.user.is_some());
         }
         Ok(page)
     }

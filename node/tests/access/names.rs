@@ -46,6 +46,12 @@ fn a_role_shows_no_user_of_a_change_before_its_grant() {
     assert_eq!(world.users_at(ADMIN, position, None), ["admin"]);
     assert_eq!(world.users_at(USER, position, None), ["-"]);
     assert!(world.users_at(USER, position, Some("admin")).is_empty());
+    // A page that is too short for the change does not stop before it, whoever has made it.
+    let mut read = EventsRead::watch(RangeRead::prefix("a"), position.prev(), 0);
+    read.wait_ms = None;
+    read.bytes_max = Some(1);
+    let reply = only(world.ask(USER, Request::Read(Query::events(read, Some("admin".into())))));
+    assert!(matches!(&reply, Reply::Events(page) if position <= page.position), "{reply:?}");
 }
 
 #[test]
