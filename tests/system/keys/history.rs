@@ -536,6 +536,7 @@ fn the_undo_of_a_load_leaves_alone_what_others_wrote_between_its_transactions() 
     let loaded = CommandOutput::run(load, b"").expect_code(0).expect_output(&["--except"]);
     let (_, undo) = loaded.stderr.trim_end().rsplit_once(" revert ").expect("a command");
     assert!(!undo.contains(','), "the write of another prefix needs no exception: {undo}");
+    run(&cluster, 2, &format!("revert {undo} --except 9-99999 --yes")).expect_output(&["outside"]);
     run(&cluster, 0, &format!("revert {undo} --yes")).expect_output(&["left alone: p/b"]);
     assert_eq!(text(&cluster, "dump p/"), "p/a\told\np/b\ttheirs\np/c\told\np/other\ttheirs\n");
 }

@@ -69,20 +69,18 @@ pub(super) fn written_after(
     Ok(written)
 }
 
-/// Returns the `keys`, with their namespace, that have changed in one of the `gaps`, and after
-/// `start`. Fails if the history no longer has these changes.
+/// Returns the `keys`, with their namespace, that have changed in one of the `gaps`.
+/// Fails if the history no longer has these changes.
 pub(super) fn written_in(
     gaps: &[Gap],
-    start: Index,
     keys: &RangeRead,
     settings: &Settings,
 ) -> Result<BTreeSet<Vec<u8>>, Failure> {
     let mut written = BTreeSet::new();
     for Gap { first, last } in gaps {
-        let dropped =
-            visit_changes(keys, first.prev().max(start), Some(*last), settings, |event| {
-                written.insert(event.key().to_vec());
-            })?;
+        let dropped = visit_changes(keys, first.prev(), Some(*last), settings, |event| {
+            written.insert(event.key().to_vec());
+        })?;
         if let Some(Dropped { until, .. }) = dropped {
             return Err(request_failure(ClerkError::PositionGone { oldest: until }));
         }

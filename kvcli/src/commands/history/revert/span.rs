@@ -43,7 +43,14 @@ impl Undo {
             Some(span) => span,
             None => from_history(keys, at, settings)?,
         };
-        let excepted = events::written_in(except, Index(span.start), keys, settings)?;
+        let is_outside = |gap: &&Gap| gap.first.0 <= span.start || span.end < gap.last.0;
+        if let Some(gap) = except.iter().find(is_outside) {
+            return Err(Failure::Usage(format!(
+                "--except {gap} is outside the span, which is after position {}, up to {}",
+                span.start, span.end
+            )));
+        }
+        let excepted = events::written_in(except, keys, settings)?;
         let mut present = Records::open(keys.clone(), settings)?;
         let written = match !ends_now && span.keys.iter().any(|key| key.end_version.is_none()) {
             true => written_after(Index(span.followed_until), keys, settings)?,
