@@ -69,12 +69,17 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<(), Failure> {
         )));
     }
     if printer.row_count == 0 {
-        return Err(Exit::No.with_message(match &args.user {
+        let mut message = match &args.user {
             Some(user) => {
                 format!("{} has changed none of these keys in that time", escape(user.as_bytes()))
             }
             None => "none of these keys has changed in that time".to_owned(),
-        }));
+        };
+        let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
+        if prefix.contains(&b'*') || prefix.contains(&b'?') {
+            message += "; a prefix has no wildcards";
+        }
+        return Err(Exit::No.with_message(message));
     }
     Ok(())
 }

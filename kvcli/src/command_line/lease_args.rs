@@ -96,7 +96,7 @@ pub(crate) struct LockArgs {
     #[arg(long, value_name = "TIME", value_parser = cli::parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit with CODE instead of 1 if the lock is not free within --wait.
-    #[arg(short = 'E', long, value_name = "CODE")]
+    #[arg(short = 'E', long, value_name = "CODE", requires = "wait")]
     pub(crate) conflict_exit_code: Option<u8>,
     /// The time between SIGTERM and SIGKILL for processes that must end. It is shorter if the lock
     /// expires sooner.
@@ -124,7 +124,8 @@ pub(crate) struct LockArgs {
 /// Parses the TTL of a lease. Fails with a message if it is not a duration within the limits of a
 /// lease.
 pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
-    let ttl = parse_timeout(text)?;
+    let ttl =
+        cli::parse_duration(text).map_err(|why| format!("{text:?} is not a duration: {why}"))?;
     match ttl.as_millis() {
         ms if ms < TTL_MS_MIN.into() => {
             Err(format!("{text:?} is too short: a lease lasts at least {TTL_MS_MIN}ms"))

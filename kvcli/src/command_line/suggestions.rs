@@ -21,6 +21,8 @@ const HABITS: &[(&str, &str, &str)] = &[
     ("revert", "--at", "revert KEY --to POSITION"),
     ("scan", "--prefix", "scan PREFIX"),
     ("scan", "--delimiter", "scan PREFIX --shallow --separators CHARACTERS"),
+    ("revert", "--user", "history --user NAME"),
+    ("watch", "--initial", "watch PREFIX --with-state"),
     ("watch", "--prefix", "watch PREFIX"),
     ("watch", "--rev", "watch PREFIX --since REVISION-1"),
     ("lease", "keep-alive", "lease keep ID --every TIME"),

@@ -56,16 +56,14 @@ fn history_and_the_plan_of_a_revert_name_a_removed_user_after_a_restart() {
     cluster.kill_all();
     cluster.start_all();
     assert_eq!(described(&text(&cluster, "history --prefix app/ -ojson")), ALL_CHANGES);
-    assert_eq!(
-        described(&text(&cluster, "history --prefix= --user app -ojson")),
-        ALL_CHANGES[2..4]
-    );
+    assert_eq!(described(&text(&cluster, "history --user app -ojson")), ALL_CHANGES[2..4]);
     assert_eq!(described(&text(&cluster, "history app/a --user admin -ojson")), ALL_CHANGES[5..]);
     let plain = text(&cluster, "history app/a");
     let users = Vec::from_iter(plain.lines().map(|line| line.split('\t').nth(6)));
     assert_eq!(users, [None, Some("app"), Some("admin")]);
     run(&cluster, 0, "history app/a -otable").expect_stdout(&["USER   EVENT", "admin  delete"]);
     run(&cluster, 1, "history app/a --user bob").expect_output(&["no changes by bob"]);
+    run(&cluster, 1, "history app/").expect_output(&["did you mean --prefix=app/"]);
     for name in [String::new(), "n".repeat(65)] {
         run(&cluster, 2, &format!("history app/a --user={name}")).expect_output(&["1 to 64 bytes"]);
     }

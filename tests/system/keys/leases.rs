@@ -131,7 +131,7 @@ fn leases_are_granted_kept_listed_and_revoked_from_a_shell() {
         .expect_output(&["line 2 (put b)"]);
     assert!(!exists(&cluster, "a"));
     for (args, why) in [
-        (&["lease", "grant", "0s"][..], "not a valid timeout"),
+        (&["lease", "grant", "0s"][..], "a lease lasts at least"),
         (&["lease", "grant", "--", "-5s"], "is not a duration"),
         (&["lease", "grant", "11y"], "at most ten years"),
         (&["put", "--ttl=5ms", "k", "v"], "at least 100ms"),

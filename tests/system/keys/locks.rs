@@ -124,6 +124,7 @@ fn the_conflict_exit_code_tells_a_busy_lock_from_a_failed_command() {
     lock("busy", "--wait=50ms", "0").expect_code(0);
     lock("free", "--wait=0s", "75").expect_code(1);
     lock("free", "--wait=0s", "256").expect_code(2);
+    lock("free", "--ttl=15s", "75").expect_code(2).expect_output(&["--wait"]);
 }
 
 #[test]

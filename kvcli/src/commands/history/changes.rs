@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use clerk::internal::requests;
 use clerk::{ClerkError, EventsRead, Index, KeyEvent, KeyRecord, RangeRead};
 use cli::escape;
@@ -31,21 +31,22 @@ const USER: &str = "USER";
 const USER_COLUMN: usize = 3;
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("which").required(true).args(["key", "prefix"])))]
 pub(crate) struct HistoryArgs {
     /// Any bytes, at most 64 KiB.
+    #[arg(required_unless_present_any = ["prefix", "user"], conflicts_with = "prefix")]
     key: Option<OsString>,
     /// Print the changes of all keys with this prefix. Exits 1 if there are none.
     #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
     prefix: Option<OsString>,
-    /// Print only the changes that this user has made, even if it was removed since.
+    /// Print only the changes that this user has made, even if it was removed since. Without KEY
+    /// or --prefix, all keys are searched.
     #[arg(long, value_name = "NAME", value_parser = wire::parse_user_name)]
     user: Option<String>,
 }
 
 pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure> {
     let name = args.key.clone().or(args.prefix.clone()).unwrap_or_default();
-    let is_prefix = args.prefix.is_some();
+    let is_prefix = args.key.is_none();
     let keys = match is_prefix {
         true => RangeRead::prefix(settings.namespace.key(name.as_bytes())),
         false => RangeRead::key(stored_key(settings, &name)?),
@@ -65,7 +66,11 @@ pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure
     if (is_prefix || args.user.is_some()) && oldest > 0
         || printer.first.is_some_and(|first| first.0 < oldest)
     {
-        let advice = if is_prefix { "; try a longer prefix or a single key" } else { "" };
+        let advice = if is_prefix {
+            "; a longer prefix may reach further, but not before your role"
+        } else {
+            ""
+        };
         output::warn(settings.mode, &format!("complete only after position {oldest}{advice}"));
     }
     if printer.first.is_some() {
@@ -73,13 +78,16 @@ pub(crate) fn run(args: &HistoryArgs, settings: &Settings) -> Result<(), Failure
     }
     if is_prefix {
         prefixes::warn_of_wildcard_without_keys(name.as_bytes(), settings);
+    } else {
+        prefixes::suggest_prefix(name.as_bytes(), settings);
     }
     let what = match &args.user {
         Some(user) => format!("no changes by {}", escape(user.as_bytes())),
         None if is_prefix => "no changes".to_owned(),
         None => "no such key".to_owned(),
     };
-    Err(Failure::No(format!("{what} since position {oldest}: {}", escape(name.as_bytes()))))
+    let keys = if name.is_empty() { "all keys".to_owned() } else { escape(name.as_bytes()) };
+    Err(Failure::No(format!("{what} since position {oldest}: {keys}")))
 }
 
 /// Prints the changes of these keys up to the present, or only those of `user`. Returns the log
