@@ -48,6 +48,9 @@ pub struct KeepAlive {
     renewal_due: Duration,
     paused_until: Duration,
     backoff: Backoff,
+    /// Whether the holder of a lock has yet to check that its claim has lasted until the last
+    /// renewal. Keys can keep the lease alive after another client has released the lock.
+    must_check: bool,
     /// The purpose of the last request.
     job: Job,
     /// The time at which the last request began.
@@ -103,6 +106,7 @@ impl KeepAlive {
             renewal_due: zero,
             paused_until: zero,
             backoff: Backoff::default(),
+            must_check: false,
             job: Job::Acquire,
             job_began: zero,
         }
@@ -196,7 +200,8 @@ impl KeepAlive {
             |until: Duration| Step::Sleep(until.saturating_sub(now).min(wait).min(SLEEP_MAX));
         let is_over = self.expires <= now && !self.outlasts_outages();
         let due = if self.state == State::Acquired && now < self.expires {
-            self.renewal_due.max(self.paused_until).min(self.expires)
+            let due = if self.must_check { now } else { self.renewal_due };
+            due.max(self.paused_until).min(self.expires)
         } else {
             self.paused_until
         };
@@ -214,7 +219,11 @@ impl KeepAlive {
                 timeout,
             ),
             Some(Lock { name, .. }) if now < self.renewal_due => {
-                let wait = wait.min(self.renewal_due - now).min(WAIT_MAX);
+                let left = self.renewal_due - now;
+                let (wait, limit) = match self.must_check {
+                    true => (Duration::ZERO, left),
+                    false => (wait.min(left).min(WAIT_MAX), self.interval),
+                };
                 let wait_ms = u32::try_from(wait.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
                 (
                     Job::Wait,
@@ -224,7 +233,7 @@ impl KeepAlive {
                         wait_ms,
                         unused: false,
                     }),
-                    Timeout::Exact(wait + timeout.shortest().min(self.interval)),
+                    Timeout::Exact(wait + timeout.shortest().min(limit)),
                 )
             }
             _ => {
@@ -238,6 +247,7 @@ impl KeepAlive {
                 )
             }
         };
+        self.must_check = false;
         self.job = job;
         self.job_began = now;
         Step::Send(request, timeout)
@@ -288,6 +298,7 @@ impl KeepAlive {
                 };
             }
             (Job::Renew, Ok(Reply::Written(written))) if written.outcome == WriteOutcome::Done => {
+                self.must_check = self.lock.is_some() && self.state == State::Acquired;
                 self.renewed(began)
             }
             (Job::Renew, Ok(_))
@@ -369,6 +380,23 @@ mod tests {
         kept.finished(132 * SECOND, Ok(ended.into())).unwrap_err();
         answer(&mut kept, (132, 133), WriteOutcome::Done);
         assert_eq!((kept.token(), kept.state), (Index(133), State::Acquired));
+    }
+
+    #[test]
+    fn a_holder_learns_after_a_renewal_that_its_lock_was_released_although_its_lease_lives() {
+        let mut kept = claimed(WriteOutcome::Done);
+        for (seconds, state) in [(110, ClaimState::Held), (120, ClaimState::Ended)] {
+            answer(&mut kept, (seconds, seconds + 1), WriteOutcome::Done);
+            let now = (seconds + 1) * SECOND;
+            let check = kept.next(now, SECOND.into(), SECOND);
+            assert!(matches!(check, Step::Send(Request::Read(Query::WaitLock { .. }), _)));
+            let details = ClaimDetails::default();
+            let reply = Reply::Claim { position: Index(200), state, details };
+            let is_held = kept.finished(now, Ok(reply.into())).is_ok();
+            assert_eq!(is_held, state == ClaimState::Held);
+            assert_eq!(kept.has_ended_at(now), !is_held);
+            assert!(matches!(kept.next(now, SECOND.into(), SECOND), Step::Sleep(_)));
+        }
     }
 
     #[test]

@@ -90,6 +90,20 @@ class Locks(Case):
             lock.sleep(PATIENCE)
             self.fail("the holder has slept on")
 
+    def test_the_holder_notices_a_release_although_a_key_keeps_the_lease_alive(self):
+        self.patch("_leases.RENEWALS_PER_TTL", 50 * LONG)
+        with self.assertRaises(kvraft.LockLost), self.kv.lock(self.name, LONG) as lock:
+            self.kv.put(self.name, "1", lease=lock.id)
+            self.kv.write("DELETE", f"/locks/{self.name}", token=lock.token)
+            lock.sleep(PATIENCE)
+            self.fail("the holder has slept on")
+
+    def test_a_lock_is_no_lease_for_keys_which_would_outlive_it(self):
+        with self.kv.lock(self.name, LONG) as lock:
+            step = {"op": "put", "key": self.name, "value": "1", "lease": lock}
+            self.assertRaisesRegex(TypeError, "kv.lease", self.kv.put, self.name, "1", lease=lock)
+            self.assertRaisesRegex(TypeError, "kv.lease", self.kv.txn, [], [step])
+
     def test_a_holder_without_a_renewal_for_the_ttl_gives_up_by_its_own_clock(self):
         lost = self.assertRaisesRegex(kvraft.LockLost, "no renewal has succeeded for 3600 s")
         self.patch("_leases.Lease._keep_renewing", lambda lease: None)

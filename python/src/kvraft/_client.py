@@ -20,7 +20,7 @@ from ._encoding import (
     with_query,
 )
 from ._errors import Refused
-from ._leases import Lease, Lock, hold_lease, hold_lock
+from ._leases import Lease, Lock, hold_lease, hold_lock, lease_id
 from ._nodes import File, Nodes
 from ._transport import PAUSE_MAX, Reply, Transport
 from ._txn import Check, Step, TxnResult, run_txn
@@ -179,11 +179,9 @@ class Client:
         The key expires after `ttl` seconds, or with `lease`. Raises ConditionFailed unless the key
         has the version `if_version`, or if it exists in spite of `if_absent`.
         """
-        if not isinstance(lease, Lease | str | int | None):
-            raise TypeError("lease must be an id, or the result of `with kv.lease() as lease`")
         query = {
             "ttl": None if ttl is None else duration("ttl", ttl),
-            "lease": lease.id if isinstance(lease, Lease) else lease,
+            "lease": None if lease is None else lease_id(lease),
         }
         body = to_bytes("value", value)
         return self._write_key("PUT", key, query, body, if_version, if_absent).version

@@ -127,6 +127,15 @@ class Lock(Lease):
     def __repr__(self) -> str:
         return f"lock {self.name!r}"
 
+    def _renew(self) -> None:
+        super()._renew()
+        # Keys keep a lease alive after another client has released its lock.
+        target = with_query(path_of("/locks/", "name", self.name), {"token": self.token})
+        timeout = self.ttl / 5
+        reply = self._transport.send("GET", target, accept=[404], timeout=timeout)
+        if reply.status == 404:
+            self._lose(ENDED)
+
     def _await_turn(self, path: str, end: float) -> None:
         while (time_left := end - now()) > 0:
             wait = min(time_left, LOCK_POLL)
@@ -137,6 +146,15 @@ class Lock(Lease):
             if status == 404:
                 raise NotHeld(f"the place in the queue of {self!r} has expired or was revoked")
         raise NotHeld(f"{self!r} is not free")
+
+
+def lease_id(lease: object) -> str | int:
+    """Returns the id of a key's lease. A lock is refused, because the key would outlive it."""
+    if isinstance(lease, str | int):
+        return lease
+    if isinstance(lease, Lease) and not isinstance(lease, Lock):
+        return lease.id
+    raise TypeError("lease must be an id, or the result of `with kv.lease() as lease`")
 
 
 @contextlib.contextmanager

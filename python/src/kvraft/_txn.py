@@ -7,7 +7,7 @@ from typing import Any, Literal, Required, TypedDict
 from ._documents import Record
 from ._encoding import Data, to_bytes, to_field
 from ._errors import Error, Refused
-from ._leases import ENDED, Lease, Lock
+from ._leases import ENDED, Lease, Lock, lease_id
 from ._transport import Transport
 
 
@@ -109,5 +109,5 @@ def to_json(item: Mapping[str, Any]) -> dict[str, Any]:
         if name in ("key", "prefix", "value"):
             fields |= to_field(name, to_bytes(name, value))
         else:
-            fields[name] = value.id if isinstance(value, Lease) else value
+            fields[name] = lease_id(value) if isinstance(value, Lease) else value
     return fields
