@@ -528,6 +528,7 @@ fn the_undo_of_a_load_leaves_alone_what_others_wrote_between_its_transactions() 
             kvcli put elsewhere theirs >&2
             line p/b
             kvcli put p/b theirs >&2
+            kvcli put p/c theirs >&2
             kvcli put p/other theirs >&2
             line p/c
         } | kvcli load"#;
@@ -538,7 +539,7 @@ fn the_undo_of_a_load_leaves_alone_what_others_wrote_between_its_transactions() 
     assert!(!undo.contains(','), "the write of another prefix needs no exception: {undo}");
     run(&cluster, 2, &format!("revert {undo} --except 9-99999 --yes")).expect_output(&["outside"]);
     run(&cluster, 0, &format!("revert {undo} --yes")).expect_output(&["left alone: p/b"]);
-    assert_eq!(text(&cluster, "dump p/"), "p/a\told\np/b\ttheirs\np/c\told\np/other\ttheirs\n");
+    assert_eq!(text(&cluster, "dump p/"), "p/a\told\np/b\ttheirs\np/c\ttheirs\np/other\ttheirs\n");
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub(crate) struct RevertArgs {
     /// written since.
     #[arg(long, value_name = "WHEN", value_parser = parse_at)]
     until: Option<At>,
-    /// Also leave alone the keys that were written at these positions, such as 105,110-112.
+    /// Do not undo the writes at these positions, such as 105,110-112.
     #[arg(long, value_name = "POSITIONS", value_delimiter = ',')]
     #[arg(requires = "until", conflicts_with = "archive")]
     except: Vec<Gap>,

@@ -1,11 +1,12 @@
 //! Reads from the key history which keys have changed, and who has changed them. The history may
 //! drop changes meanwhile, which does not stop a revert that has read its old values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clerk::internal::requests;
 use clerk::{ClerkError, EventsRead, Index, KeyEvent, RangeRead};
 use documents::Authors;
+use itertools::Itertools as _;
 
 use crate::command_line::settings::Settings;
 use crate::commands::history::diff::{AuthorsByKey, Difference};
@@ -69,23 +70,39 @@ pub(super) fn written_after(
     Ok(written)
 }
 
-/// Returns the `keys`, with their namespace, that have changed in one of the `gaps`.
-/// Fails if the history no longer has these changes.
+/// The last write of a key within the gaps of `--except`.
+pub(super) struct Excepted {
+    pub(super) position: Index,
+    /// Whether a write outside the gaps has followed.
+    pub(super) is_overwritten: bool,
+}
+
+/// Returns the `keys`, with their namespace, that have changed in one of the `gaps` of a span which
+/// ends at `end`. Fails if the history no longer has these changes.
 pub(super) fn written_in(
     gaps: &[Gap],
+    end: Index,
     keys: &RangeRead,
     settings: &Settings,
-) -> Result<BTreeSet<Vec<u8>>, Failure> {
-    let mut written = BTreeSet::new();
-    for Gap { first, last } in gaps {
-        let dropped = visit_changes(keys, first.prev(), Some(*last), settings, |event| {
-            written.insert(event.key().to_vec());
-        })?;
-        if let Some(Dropped { until, .. }) = dropped {
-            return Err(request_failure(ClerkError::PositionGone { oldest: until }));
+) -> Result<BTreeMap<Vec<u8>, Excepted>, Failure> {
+    let mut written = BTreeMap::new();
+    let mut gaps = gaps.iter().sorted_by_key(|gap| gap.first).peekable();
+    let Some(since) = gaps.peek().map(|gap| gap.first.prev()) else { return Ok(written) };
+    let dropped = visit_changes(keys, since, Some(end), settings, |event| {
+        let position = event.position;
+        while gaps.next_if(|gap| gap.last < position).is_some() {}
+        if gaps.peek().is_some_and(|gap| gap.first <= position) {
+            written.insert(event.key().to_vec(), Excepted { position, is_overwritten: false });
+        } else if let Some(excepted) = written.get_mut(event.key()) {
+            excepted.is_overwritten = true;
         }
+    })?;
+    match dropped {
+        Some(Dropped { until: oldest, .. }) => {
+            Err(request_failure(ClerkError::PositionGone { oldest }))
+        }
+        None => Ok(written),
     }
-    Ok(written)
 }
 
 /// Passes the changes of `keys` after `since` to `visit`, without their values, up to `until` or

@@ -29,7 +29,7 @@ pub(super) struct Undo {
 
 impl Undo {
     /// Compares the present `keys` with what happened to them between the two points `at`. It
-    /// leaves alone those that were written in a gap of `except`.
+    /// does not undo the writes in the gaps of `except`.
     pub(super) fn find(
         keys: &RangeRead,
         at: &Sides<At>,
@@ -38,19 +38,12 @@ impl Undo {
         settings: &Settings,
     ) -> Result<Undo, Failure> {
         let ends_now = at.after == At::Now;
-        let span = match archive.read(keys, at, settings)? {
+        let mut span = match archive.read(keys, at, settings)? {
             Some(span) if ends_now => extend_to_present(span, keys, settings)?,
             Some(span) => span,
             None => from_history(keys, at, settings)?,
         };
-        let is_outside = |gap: &&Gap| gap.first.0 <= span.start || span.end < gap.last.0;
-        if let Some(gap) = except.iter().find(is_outside) {
-            return Err(Failure::Usage(format!(
-                "--except {gap} is outside the span, which is after position {}, up to {}",
-                span.start, span.end
-            )));
-        }
-        let excepted = events::written_in(except, keys, settings)?;
+        let excepted = apply_exceptions(&mut span, except, keys, settings)?;
         let mut present = Records::open(keys.clone(), settings)?;
         let written = match !ends_now && span.keys.iter().any(|key| key.end_version.is_none()) {
             true => written_after(Index(span.followed_until), keys, settings)?,
@@ -85,6 +78,31 @@ impl Undo {
         }
         Ok(undo)
     }
+}
+
+/// Lets the span of each key begin after its last write in a gap of `except`. Returns the keys, with
+/// their namespace, for which that was the last write of the span.
+fn apply_exceptions(
+    span: &mut Span,
+    except: &[Gap],
+    keys: &RangeRead,
+    settings: &Settings,
+) -> Result<BTreeSet<Vec<u8>>, Failure> {
+    let is_outside = |gap: &&Gap| gap.first.0 <= span.start || span.end < gap.last.0;
+    if let Some(gap) = except.iter().find(is_outside) {
+        return Err(Failure::Usage(format!(
+            "--except {gap} is outside the span, which is after position {}, up to {}",
+            span.start, span.end
+        )));
+    }
+    let mut excepted = events::written_in(except, Index(span.end), keys, settings)?;
+    span.keys.retain(|it| !excepted.get(&it.key).is_some_and(|last| last.is_overwritten));
+    for (key, last) in excepted.extract_if(.., |_, last| last.is_overwritten) {
+        let rest = Sides { before: At::Position(last.position.0), after: At::Position(span.end) };
+        span.keys.extend(from_history(&RangeRead::key(key), &rest, settings)?.keys);
+    }
+    span.keys.sort_by(|one, other| one.key.cmp(&other.key));
+    Ok(excepted.into_keys().collect())
 }
 
 /// Adds the changes that follow the end of an archive, from the key history.
