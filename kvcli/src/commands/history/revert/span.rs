@@ -80,8 +80,8 @@ impl Undo {
     }
 }
 
-/// Lets the span of each key begin after its last write in a gap of `except`. Returns the keys, with
-/// their namespace, for which that was the last write of the span.
+/// Lets the span of each key begin after its last write in a gap of `except`. Returns the keys,
+/// with their namespace, for which that was the last write of the span.
 fn apply_exceptions(
     span: &mut Span,
     except: &[Gap],
