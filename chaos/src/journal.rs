@@ -27,7 +27,7 @@ pub(crate) enum Undo {
     EndMarked(String),
     /// Move a file or directory back. It replaces whatever is there now.
     MoveBack { from: PathBuf, to: PathBuf },
-    /// Write the original bytes back into a damaged file.
+    /// Write the original bytes back into a damaged file, if it still exists.
     PutBack { file: PathBuf, offset: u64, bytes: Vec<u8> },
     /// Move a node's data out of the image of its disk, after all other steps.
     Unpack(Image),
@@ -170,7 +170,11 @@ impl Undo {
             }
             Undo::PutBack { file, offset, bytes } => {
                 use std::os::unix::fs::FileExt as _;
-                let file = OpenOptions::new().write(true).open(file)?;
+                let file = match OpenOptions::new().write(true).open(file) {
+                    // The node has repaired itself, and removed the damaged file.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+                    opened => opened?,
+                };
                 file.write_all_at(bytes, *offset)?;
                 file.sync_all()
             }
@@ -237,5 +241,13 @@ mod tests {
         undo.files().unwrap();
         undo.files().unwrap();
         assert_eq!(std::fs::read_to_string(path("data/file")).unwrap(), "old and more");
+    }
+
+    #[test]
+    fn a_damaged_file_that_its_node_has_removed_is_not_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("removed");
+        Undo::PutBack { file: file.clone(), offset: 1, bytes: b"old".to_vec() }.files().unwrap();
+        assert!(!file.exists());
     }
 }
