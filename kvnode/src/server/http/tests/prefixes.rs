@@ -158,8 +158,12 @@ fn an_initial_list_that_falls_behind_the_history_begins_again() {
     host.ask("DELETE /kv/?prefix=a/").expect(200);
     host.ask("PUT /kv/a/new").expect(204);
     compact(&mut host);
-    let complete = format!("complete #{}", host.applied().0);
+    let compacted = host.applied().0;
     let sent = keys.iter().take_while(|key| watcher.next(&mut host) == format!("exists {key}"));
     assert!(sent.count() < keys.len(), "the node has not buffered the whole list");
-    assert_eq!(watcher.take(&mut host), ["exists a/new", &complete]);
+    let [exists, complete] = watcher.take(&mut host);
+    assert_eq!(exists, "exists a/new");
+    // The entries that trim the history may come before the new list.
+    let position: u64 = complete.strip_prefix("complete #").unwrap().parse().unwrap();
+    assert!((compacted..=host.applied().0).contains(&position), "{complete}");
 }
