@@ -23,9 +23,10 @@ fn a_count_covers_all_pages_of_a_prefix_now_or_in_the_past() {
     host.ask("PUT /kv/b/1").expect(204);
     let before = host.applied().0;
     host.ask("PUT /kv/b/2").expect(204);
-    let position = host.applied().0;
 
     let answer = host.ask("GET /kv/?prefix=a/&count").expect(200);
+    let position = answer.json()["position"].as_u64().unwrap();
+    assert!(before < position && position <= host.applied().0, "{answer:?}");
     assert_eq!(answer.json(), json!({"position": position, "keys": count}));
     assert!(answer.head.contains(&format!("Kvraft-Position: {position}\r\n")), "{answer:?}");
     for (query, keys) in [
@@ -75,15 +76,20 @@ impl Watcher {
         }
     }
 
-    /// Returns the next event with data: its name, its key, and `#` with its id if it has one.
+    /// Returns the next event with data: its name, its key, and `#` if it has an id, which must be
+    /// its position. The number is left out, because the node also logs entries of its own.
     fn next(&mut self, host: &mut Host) -> String {
         loop {
             let text = self.read_until(host, "\n\n");
             let Some(text) = text.strip_prefix("data: ") else { continue };
             let (data, id) = text.split_once('\n').unwrap_or((text, ""));
             let data: Value = serde_json::from_str(data).unwrap();
-            let id = id.strip_prefix("id: ").map(|id| format!("#{id}"));
-            let words = [data["event"].as_str(), data["key"].as_str(), id.as_deref()];
+            let id = id.strip_prefix("id: ").map(|id| match id {
+                "" => "without id",
+                id if id.parse().ok() == data["position"].as_u64() => "#",
+                id => panic!("{data} has the id {id}"),
+            });
+            let words = [data["event"].as_str(), data["key"].as_str(), id];
             return Vec::from_iter(words.into_iter().flatten()).join(" ");
         }
     }
@@ -112,16 +118,15 @@ fn fill(host: &mut Host) -> Vec<String> {
 fn writes_during_the_initial_list_of_a_watch_are_reported_once_and_after_it() {
     let mut host = Host::start();
     let keys = fill(&mut host);
-    let listed = host.applied().0;
     let mut watcher = Watcher::start(&mut host, "prefix=a/&initial", "");
     let mut expected = vec!["state".to_owned()];
     expected.extend(keys.iter().map(|key| format!("exists {key}")));
-    expected.push(format!("complete #{listed}"));
+    expected.push("complete #".to_owned());
     let mut changes = Vec::new();
     for (method, key) in [("DELETE", "a/73"), ("PUT", "a/99"), ("PUT", "a/10")] {
         host.ask("PUT /kv/b").expect(204);
         host.ask(&format!("{method} /kv/{key}")).expect(204);
-        changes.push(format!("{} {key} #{}", method.to_lowercase(), host.applied().0));
+        changes.push(format!("{} {key} #", method.to_lowercase()));
     }
     assert_eq!(Vec::from_iter(expected.iter().map(|_| watcher.next(&mut host))), expected);
     // If the watch has lost those changes, it reports these instead of waiting for ever.
@@ -132,21 +137,19 @@ fn writes_during_the_initial_list_of_a_watch_are_reported_once_and_after_it() {
 #[test]
 fn a_watch_with_initial_resumes_without_a_list_unless_its_changes_are_gone() {
     let mut host = Host::start();
-    let empty = format!("complete #{}", host.applied().0);
-    assert_eq!(Watcher::start(&mut host, "key=a&initial", "").take(&mut host), ["state", &empty]);
+    let events = Watcher::start(&mut host, "key=a&initial", "").take(&mut host);
+    assert_eq!(events, ["state", "complete #"]);
     host.ask("PUT /kv/a").expect(204);
     let since = host.applied().0;
     let resumed = format!("Last-Event-ID: {since}\r\n");
     host.ask("PUT /kv/b").expect(204);
-    let put = format!("put b #{}", host.applied().0);
-    assert_eq!(Watcher::start(&mut host, "initial", &resumed).next(&mut host), put);
+    assert_eq!(Watcher::start(&mut host, "initial", &resumed).next(&mut host), "put b #");
 
     host.ask("DELETE /kv/a").expect(204);
     compact(&mut host);
     host.ask(&format!("GET /watch?since={since}")).expect(410);
-    let complete = format!("complete #{}", host.applied().0);
     let events = Watcher::start(&mut host, "initial", &resumed).take(&mut host);
-    assert_eq!(events, ["state #", "exists b", &complete]);
+    assert_eq!(events, ["state without id", "exists b", "complete #"]);
 }
 
 #[test]
@@ -158,12 +161,7 @@ fn an_initial_list_that_falls_behind_the_history_begins_again() {
     host.ask("DELETE /kv/?prefix=a/").expect(200);
     host.ask("PUT /kv/a/new").expect(204);
     compact(&mut host);
-    let compacted = host.applied().0;
     let sent = keys.iter().take_while(|key| watcher.next(&mut host) == format!("exists {key}"));
     assert!(sent.count() < keys.len(), "the node has not buffered the whole list");
-    let [exists, complete] = watcher.take(&mut host);
-    assert_eq!(exists, "exists a/new");
-    // The entries that trim the history may come before the new list.
-    let position: u64 = complete.strip_prefix("complete #").unwrap().parse().unwrap();
-    assert!((compacted..=host.applied().0).contains(&position), "{complete}");
+    assert_eq!(watcher.take(&mut host), ["exists a/new", "complete #"]);
 }
