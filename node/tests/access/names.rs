@@ -46,7 +46,7 @@ fn a_role_shows_no_user_of_a_change_before_its_grant() {
     assert_eq!(world.users_at(ADMIN, position, None), ["admin"]);
     assert_eq!(world.users_at(USER, position, None), ["-"]);
     assert!(world.users_at(USER, position, Some("admin")).is_empty());
-    // A page that is too short for the change does not stop before it, whoever has made it.
+    // The page must not stop before the hidden change, because that would reveal its user.
     let mut read = EventsRead::watch(RangeRead::prefix("a"), position.prev(), 0);
     read.wait_ms = None;
     read.bytes_max = Some(1);
