@@ -44,27 +44,32 @@
 
 mod access; // what limits a user besides its roles
 mod archive; // how far an archive reaches
-mod change; // the optional parts of a change, and the names of its users
+mod change; // a change of a key, and the names of users
+mod head; // the summary of the state, and the members
+mod history; // the key history, apart from its changes
 mod idempotency; // the idempotency keys of the last hour
+mod key; // a key with its value
+mod lease; // leases, and the claims of locks
+mod session; // the sessions of clients
 
 pub use access::{SavedLimitedName, SavedRoleStart};
 pub use archive::SavedArchive;
 use byteorder::{ByteOrder, LE};
-pub use change::{ChangeExtras, SavedUserName, UserNumber};
+pub use change::{ChangeExtras, SavedChange, SavedOldValue, SavedUserName, UserNumber};
+pub use head::{SavedRemoval, SnapshotHead};
+pub use history::{Dated, SavedBranch, SavedClocks, SavedHistory, SavedRetention};
 pub use idempotency::{Fingerprint, SavedKeyUsage};
-use raft::{DiskId, Index, NodeId, Start};
+pub use key::{Generation, SavedKey};
+pub use lease::{SavedClaim, SavedLease};
+pub use session::{SavedHorizon, SavedSession};
 
-use crate::client::Written;
-use crate::codec::{
-    Address, DecodeError, Elsewhere, Field, Later, Name, Reader, Rest, Trailing, decode,
-    decode_start, read_list, write_list,
-};
+use crate::codec::{DecodeError, Field, Name, Reader, decode, decode_start};
+use crate::command::SessionId;
 use crate::command::import::ImportedRevisions;
 use crate::command::lease::LeaseId;
 use crate::command::lock::ClaimDetails;
-use crate::command::user::{Holder, User};
-use crate::command::{Announce, ClusterLevel, Member, SessionId, validate_key};
-use crate::limits::{KEY_LEN_MAX, RECORD_LEN_MAX};
+use crate::command::user::User;
+use crate::limits::RECORD_LEN_MAX;
 
 /// The version of the format of a snapshot's content. A node loads no snapshot of another version.
 pub const CONTENT_VERSION: u8 = 3;
@@ -101,260 +106,6 @@ mod record_type {
     pub(super) const USER_CHANGE: u8 = 31;
     pub(super) const USER_LEASED_CHANGE: u8 = 32;
     pub(super) const DETAILED_CLAIM: u8 = 33;
-}
-
-encoded! {
-    /// The first record of a snapshot, with a summary of the state and the members.
-    #[derive(Clone, PartialEq, Eq, Default, Debug)]
-    pub struct SnapshotHead {
-        /// The hash of the state machine that the snapshot holds, as `NodeStatus::state_digest`
-        /// reports it.
-        pub digest: u64,
-        /// The last log index at which any evicted client session was active. An unknown session
-        /// that began at or before it may have been evicted, so its writes are refused.
-        pub horizon: Index,
-        /// The highest version that any deleted key had. New keys start above it.
-        pub deleted_version_max: u64,
-        /// Number of sessions.
-        pub session_count: u64,
-        /// Number of keys.
-        pub key_count: u64,
-        /// The cluster's feature level, which selects the operations and formats that it may use.
-        pub level: ClusterLevel,
-        /// Whether every initial member has started and registered its data directory, so that the
-        /// cluster serves. Once true, it stays true.
-        pub formed: bool,
-        /// Every member, in order of ids, with the data directory id and addresses that it has
-        /// announced, if any.
-        pub members: Vec<(Member, Option<Announce>)> as Members,
-        /// The names of recently removed members, and the cluster's identifying hash if it was
-        /// derived from a removed member.
-        pub removed: SavedRemoval as Trailing<SavedRemoval>,
-    }
-
-    /// What a snapshot keeps about removed members: their names, and the cluster's identifying hash
-    /// if it was derived from one of them.
-    #[derive(Clone, PartialEq, Eq, Default, Debug)]
-    pub struct SavedRemoval {
-        /// The names of the last members that were removed and not added again, the latest last.
-        pub names: Vec<String> as Vec<Name>,
-        /// The [origin](crate::Origin) of the cluster: a hash that tells a recreated cluster from
-        /// an earlier one with the same id. It is derived from the first member's disk id, and so
-        /// is stored here only once that member is removed.
-        pub origin: Option<u64> as Later<Option<u64>>,
-    }
-
-    /// A lease, as a snapshot stores it.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct SavedLease {
-        /// The lease's id.
-        pub id: LeaseId,
-        /// How long the lease lasts without a renewal, in milliseconds.
-        pub ttl_ms: u64,
-        /// When the lease expires, in milliseconds of cluster time (the replicated clock by which
-        /// leases expire).
-        pub end_ms: u64,
-        /// The log index at which the lease was granted or last renewed.
-        pub renewed: Index,
-        /// Whether the lease was created implicitly by a put or lock request with a TTL, and so is
-        /// removed with the last key or lock that uses it.
-        pub is_own: bool,
-        /// Whether every writer may renew the lease, because it had no owner and no keys when a
-        /// user first used it.
-        pub stays_open: bool as Elsewhere,
-        /// The client that has created the lease.
-        pub holder: Holder as Trailing<Holder>,
-    }
-
-    /// A holder or waiter of a lock, or a cache's reservation of a key prefix, as a snapshot stores
-    /// it.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct SavedClaim<'a> {
-        /// The fencing token: the log index at which the client asked for the lock.
-        pub token: Index,
-        /// The lease whose expiry releases the lock, or removes the client from the lock's queue.
-        pub lease: LeaseId,
-        /// Whether others may hold the lock at the same time.
-        pub shared: bool,
-        /// Whether this is no ordinary lock, but a client cache's reservation of the keys that
-        /// begin with `name`.
-        pub cache: bool,
-        /// The name of the lock.
-        pub name: &'a [u8] as Key,
-        /// The claim's slots and value.
-        pub details: ClaimDetails as Elsewhere,
-        /// The client that holds or awaits the lock.
-        pub holder: Holder as Trailing<Holder>,
-    }
-
-    /// A client's session as a snapshot stores it, with the replies that are kept to answer retries
-    /// of its writes.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct SavedSession {
-        /// The session's id, which its client has drawn at random.
-        pub id: SessionId,
-        /// The log index of the session's last write.
-        pub last_active_index: Index,
-        /// The time of the session's last write, in milliseconds of cluster time (the replicated
-        /// clock by which leases expire).
-        pub last_active_ms: u64,
-        /// The lowest sequence number for which the client has no reply yet.
-        pub first_unanswered: u64,
-        /// The replies that are kept to answer retries, in the order in which their writes ran,
-        /// each with its sequence number minus `first_unanswered`.
-        pub replies: Vec<(u8, Written)> as Replies,
-    }
-
-    /// A snapshot record that says up to which log index a user's sessions may have been evicted
-    /// because the session table was full.
-    #[derive(Clone, PartialEq, Eq, Debug)]
-    pub struct SavedHorizon {
-        /// The user's name.
-        pub user: String as Name,
-        /// The last index at which an evicted session of this user was active. An unknown session
-        /// that began at or before that index is refused.
-        pub horizon: Index,
-    }
-
-    /// When a key was created, and how often it was written since.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct Generation {
-        /// The log index of the write that created the key.
-        pub created: Index,
-        /// The number of writes since the key was created, including the first.
-        pub writes: u64,
-    }
-
-    /// The settings and counters of the key history.
-    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-    pub struct SavedHistory {
-        /// The configured size of the history, in bytes. `None`: the default.
-        pub budget: Option<u64>,
-        /// The log index of the last change of any key.
-        pub revision: Index,
-        /// The log position before which the last explicit compaction has dropped the key history.
-        pub compacted: Index,
-        /// The size of all changes that were ever added to the key history, in bytes.
-        pub added_bytes: u64,
-        /// For how long changes are kept, in milliseconds. `None`: the default.
-        pub age_ms: Option<u64> as Trailing<Option<u64>>,
-    }
-
-    /// What the leaders have logged about the wall clock.
-    #[derive(Clone, Default, PartialEq, Eq, Debug)]
-    pub struct SavedClocks {
-        /// The boot time in the last note of an agreed time.
-        pub boot: Option<crate::BootTime>,
-        /// The period since the last jump of the clock.
-        pub present: crate::OpenPeriod,
-        /// The period since the members' clocks began to disagree, while they still do.
-        pub dispute: Option<crate::OpenPeriod>,
-        /// The periods that have ended, the oldest first.
-        pub periods: Vec<crate::ClockPeriod> as crate::codec::Many,
-    }
-
-    /// A log position with its wall time.
-    #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
-    pub struct Dated {
-        /// The log index.
-        pub position: Index,
-        /// The leader's wall time, in milliseconds since 1970.
-        pub wall_ms: u64,
-    }
-
-    /// The range of changes that the key history retains, and the limits of its size.
-    #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-    pub struct SavedRetention {
-        /// The history size that the members' memory and disks allow.
-        pub budget: crate::HistoryBudget,
-        /// The log position up to which no key has a history, because of a compaction or a restore.
-        pub start: Dated,
-        /// The wall time of the first log entry that had one, in milliseconds since 1970. It bounds
-        /// the reported age of the key history.
-        pub first_wall_ms: u64,
-        /// The wall time of the last change of any key, in milliseconds since 1970.
-        pub wall_ms: u64,
-        /// The boundary between the key history's recent changes, which are complete, and its older
-        /// ones, of which some may be dropped. It is the `SavedChange::offset` of the last change
-        /// that became an older one.
-        pub older_offset: u64,
-        /// The log index of the last change that has left the key history's complete record of
-        /// recent changes.
-        pub older_position: Index,
-        /// The time of the last change that has left the key history's complete record of recent
-        /// changes, in milliseconds of cluster time (the replicated clock by which leases expire).
-        pub older_time_ms: u64,
-    }
-
-    /// A node of the tree in which the key history groups its older changes by key prefix. In a
-    /// snapshot, the records of its changes or of its child nodes follow it.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct SavedBranch<'a> {
-        /// The depth of this branch in the key history's prefix tree: the number of its ancestors.
-        pub depth: u16,
-        /// Whether this branch of the key history's prefix tree covers only the key that equals
-        /// `prefix`, and not all keys that begin with it.
-        pub is_key: bool,
-        /// The log position up to which the key history may have dropped changes of the keys with
-        /// this prefix.
-        pub lost: Option<Dated>,
-        /// The prefix that all keys in this branch of the key history's prefix tree share.
-        pub prefix: &'a [u8],
-    }
-
-    /// One change of a key in the key history, as a snapshot stores it.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct SavedChange<'a> {
-        /// The total size in bytes of all changes ever added to the key history, up to and
-        /// including this one. It orders the changes.
-        pub offset: u64,
-        /// The change's log index and wall time.
-        pub at: Dated,
-        /// When the key was changed, in milliseconds of cluster time (the replicated clock by which
-        /// leases expire).
-        pub time_ms: u64,
-        /// The kind of change.
-        pub kind: crate::ChangeKind,
-        /// For an append: the length of the value before it.
-        pub kept_len: u32,
-        /// The key that has changed.
-        pub key: &'a [u8] as Key,
-        /// The key's record before the change, or `None` if it did not exist.
-        pub old: Option<SavedOldValue<'a>>,
-    }
-
-    /// The value and metadata that a key had before a change in the key history.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct SavedOldValue<'a> {
-        /// The old record's version.
-        pub version: u64,
-        /// The log index of the old record's last write.
-        pub modified: Index,
-        /// When the key was created, and how often it had been written.
-        pub generation: Generation,
-        /// The old record's lease.
-        pub lease: Option<LeaseId>,
-        /// CRC-32C of the whole value.
-        pub checksum: u32,
-        /// The old value. It is empty for an append, whose new value begins with the old one.
-        pub value: &'a [u8] as Rest,
-    }
-
-    /// A key with its value.
-    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub struct SavedKey<'a> {
-        /// The key's version, which grows by one with every write. See
-        /// `SnapshotHead::deleted_version_max`.
-        pub version: u64,
-        /// The log index of the last write.
-        pub modified: Index,
-        /// When the key was created, or `None` if its last write has created it.
-        pub generation: Option<Generation> as Elsewhere,
-        /// The bytes of the key.
-        pub key: &'a [u8] as Key,
-        /// The key's value.
-        pub value: &'a [u8] as Rest,
-    }
 }
 
 /// A record of a snapshot's content.
@@ -409,132 +160,6 @@ fn encode_record(out: &mut Vec<u8>, code: u8, body: impl FnOnce(&mut Vec<u8>)) {
     LE::write_u32(&mut out[len_at..], u32::try_from(len).expect("no record comes near 4 GiB"));
 }
 
-impl SnapshotHead {
-    /// Appends this summary of the state to `out` as the first record of a snapshot.
-    ///
-    /// # Panics
-    /// If a text or a list exceeds its [limit](crate::limits).
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::HEAD, |out| {
-            out.push(CONTENT_VERSION);
-            SnapshotHead::write(self, out);
-        });
-    }
-}
-
-impl SavedSession {
-    /// Returns the sequence number of a write whose reply is kept for retries, given its distance
-    /// from `first_unanswered`.
-    pub fn seq(&self, ahead: u8) -> u64 {
-        self.first_unanswered.saturating_add(ahead.into())
-    }
-
-    /// Appends the session to `out` as a snapshot record. `user` owns the session, or is empty.
-    ///
-    /// # Panics
-    /// If a name exceeds `NAME_LEN_MAX`.
-    pub fn encode(&self, user: &str, out: &mut Vec<u8>) {
-        let code = if user.is_empty() { record_type::SESSION } else { record_type::USER_SESSION };
-        encode_record(out, code, |out| {
-            Trailing::<Name>::write(&user, out);
-            SavedSession::write(self, out);
-        });
-    }
-}
-
-impl SavedHorizon {
-    /// Appends the user's name and the last log index of its evicted sessions to `out` as a
-    /// snapshot record.
-    ///
-    /// # Panics
-    /// If a name exceeds `NAME_LEN_MAX`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::HORIZON, |out| SavedHorizon::write(self, out));
-    }
-}
-
-impl SavedKey<'_> {
-    /// Appends the key and its lease to `out`, as the shortest type of snapshot record that can
-    /// hold them.
-    pub fn encode(&self, lease: Option<LeaseId>, out: &mut Vec<u8>) {
-        if let Some(generation) = &self.generation {
-            return encode_record(out, record_type::REWRITTEN_KEY, |out| {
-                Option::<LeaseId>::write(&lease, out);
-                Generation::write(generation, out);
-                SavedKey::write(self, out);
-            });
-        }
-        let code = if lease.is_some() { record_type::LEASED_KEY } else { record_type::KEY };
-        encode_record(out, code, |out| {
-            if let Some(lease) = &lease {
-                LeaseId::write(lease, out);
-            }
-            SavedKey::write(self, out);
-        });
-    }
-}
-
-impl SavedHistory {
-    /// Appends the history's settings and counters to `out` as a snapshot record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::HISTORY, |out| SavedHistory::write(self, out));
-    }
-}
-
-impl SavedRetention {
-    /// Appends the key history's extent and size limits to `out` as a snapshot record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::RETENTION, |out| SavedRetention::write(self, out));
-    }
-}
-
-impl SavedBranch<'_> {
-    /// Appends this node of the key history's prefix tree to `out` as a snapshot record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::BRANCH, |out| SavedBranch::write(self, out));
-    }
-}
-
-impl SavedClocks {
-    /// Appends the record of the wall clock to `out` as a snapshot record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::CLOCKS, |out| SavedClocks::write(self, out));
-    }
-}
-
-impl ImportedRevisions {
-    /// Appends these revisions to `out` as a snapshot record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        encode_record(out, record_type::IMPORTED, |out| ImportedRevisions::write(self, out));
-    }
-}
-
-impl SavedLease {
-    /// Appends the lease to `out` as a snapshot record.
-    ///
-    /// # Panics
-    /// If a name exceeds `NAME_LEN_MAX`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let code = if self.stays_open { record_type::OPEN_LEASE } else { record_type::LEASE };
-        encode_record(out, code, |out| SavedLease::write(self, out));
-    }
-}
-
-impl SavedClaim<'_> {
-    /// Appends this holder or waiter of a lock to `out` as a snapshot record.
-    ///
-    /// # Panics
-    /// If a name exceeds `NAME_LEN_MAX`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let is_plain = self.details == ClaimDetails::default();
-        let code = if is_plain { record_type::CLAIM } else { record_type::DETAILED_CLAIM };
-        encode_record(out, code, |out| {
-            Trailing::<ClaimDetails>::write(&self.details, out);
-            SavedClaim::write(self, out);
-        });
-    }
-}
-
 impl User {
     /// Appends the user to `out` as a snapshot record.
     ///
@@ -576,7 +201,9 @@ pub fn decode_record(bytes: &[u8]) -> Result<Option<(Record<'_>, usize)>, Decode
         record_type::DETAILED_CLAIM => {
             let mut reader = Reader::new(body);
             let details = ClaimDetails::read(&mut reader, "details")?;
-            Record::Claim(SavedClaim { details, ..SavedClaim::read(&mut reader, "claim")? })
+            let claim = SavedClaim::read(&mut reader, "claim")?;
+            reader.finish()?;
+            Record::Claim(SavedClaim { details, ..claim })
         }
         record_type::USER => Record::User(decode(body)?),
         record_type::LIMITED_NAME => Record::LimitedName(decode(body)?),
@@ -684,112 +311,15 @@ fn unknown_type(code: u8) -> DecodeError {
     DecodeError::Unknown { what: "record type", offset: 0, found: code.into() }
 }
 
-/// The encoding of a snapshot's list of members, each with its `Announce`. It leaves out what that
-/// would repeat: the node id, and the peer address if it equals the member's.
-struct Members;
-
-impl Field<'_, Vec<(Member, Option<Announce>)>> for Members {
-    fn read(
-        reader: &mut Reader<'_>,
-        what: &'static str,
-    ) -> Result<Vec<(Member, Option<Announce>)>, DecodeError> {
-        let mut last = NodeId(0);
-        read_list(reader, what, |reader| {
-            let member = Member::read_next(reader, &mut last)?;
-            if !bool::read(reader, "announcement")? {
-                return Ok((member, None));
-            }
-            let announce = Announce {
-                node: member.id,
-                disk_id: DiskId::read(reader, "disk_id")?,
-                client_addr: Address::read(reader, "client_addr")?,
-                peer_addr: Option::<Address>::read(reader, "announced peer_addr")?
-                    .unwrap_or_else(|| member.peer_addr.clone()),
-                level: u16::read(reader, "level")?,
-                start: Start::read(reader, "start")?,
-                refused_start: Option::<Start>::read(reader, "refused_start")?,
-            };
-            Ok((member, Some(announce)))
-        })
-    }
-
-    fn write(members: &Vec<(Member, Option<Announce>)>, out: &mut Vec<u8>) {
-        write_list(members, out, |(member, announced), out| {
-            Member::write(member, out);
-            bool::write(&announced.is_some(), out);
-            if let Some(Announce {
-                node: _,
-                disk_id,
-                client_addr,
-                peer_addr,
-                level,
-                start,
-                refused_start,
-            }) = announced
-            {
-                DiskId::write(disk_id, out);
-                Address::write(client_addr, out);
-                Option::<Address>::write(
-                    &(*peer_addr != member.peer_addr).then(|| peer_addr.clone()),
-                    out,
-                );
-                u16::write(level, out);
-                Start::write(start, out);
-                Option::<Start>::write(refused_start, out);
-            }
-        });
-    }
-}
-
-/// The encoding of the replies that a session keeps for retries, with their sequence numbers. The
-/// list has no count, and extends to the end of the record.
-struct Replies;
-
-impl Field<'_, Vec<(u8, Written)>> for Replies {
-    fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Vec<(u8, Written)>, DecodeError> {
-        let mut replies = Vec::new();
-        while !reader.is_empty() {
-            replies.push((reader.u8("seq")?, Written::read(reader, "reply")?));
-        }
-        Ok(replies)
-    }
-
-    fn write(replies: &Vec<(u8, Written)>, out: &mut Vec<u8>) {
-        for (seq, written) in replies {
-            out.push(*seq);
-            Written::write(written, out);
-        }
-    }
-}
-
-/// The encoding of a key, whose length is checked when it is decoded.
-struct Key;
-
-impl<'a> Field<'a, &'a [u8]> for Key {
-    fn read(reader: &mut Reader<'a>, what: &'static str) -> Result<&'a [u8], DecodeError> {
-        let offset = reader.offset();
-        let key = <&[u8]>::read(reader, what)?;
-        let is_valid = validate_key(key).is_ok();
-        if is_valid {
-            Ok(key)
-        } else {
-            Err(DecodeError::TooLong { what, offset, found: key.len(), max: KEY_LEN_MAX })
-        }
-    }
-
-    fn write(key: &&'a [u8], out: &mut Vec<u8>) {
-        <&[u8]>::write(key, out);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use raft::Incarnation;
+    use raft::{DiskId, Incarnation, Index, NodeId, Start};
 
     use super::*;
-    use crate::client::WriteOutcome;
-    use crate::command::MemberRole;
+    use crate::client::{WriteOutcome, Written};
+    use crate::command::user::Holder;
+    use crate::command::{Announce, ClusterLevel, Member, MemberRole};
     use crate::hex::hex;
 
     fn head() -> SnapshotHead {
@@ -994,42 +524,53 @@ mod tests {
         ));
     }
 
+    fn encode(record: &Record<'_>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let out = &mut bytes;
+        match record {
+            Record::Head(head) => head.encode(out),
+            Record::Session(user, session) => session.encode(user, out),
+            Record::Horizon(horizon) => horizon.encode(out),
+            Record::KeyUsage(usage) => usage.encode(out),
+            Record::Fingerprints(all) => Fingerprint::encode_all(all, out),
+            Record::History(history) => history.encode(out),
+            Record::Kept(kept) => kept.encode(out),
+            Record::Branch(branch) => branch.encode(out),
+            Record::UserName(name) => name.encode(out),
+            Record::Change(extras, change) => change.encode(*extras, out),
+            Record::Clocks(clocks) => clocks.encode(out),
+            Record::Imported(imported) => imported.encode(out),
+            Record::Archive(archive) => archive.encode(out),
+            Record::Key(lease, key) => key.encode(*lease, out),
+            Record::Lease(lease) => lease.encode(out),
+            Record::Claim(claim) => claim.encode(out),
+            Record::User(user) => user.encode(out),
+            Record::LimitedName(name) => name.encode(out),
+            Record::RoleStart(start) => start.encode(out),
+        }
+        bytes
+    }
+
     proptest! {
-                #[test]
-                fn any_bytes_are_decoded_or_refused_without_a_panic(
-                    bytes in proptest::collection::vec(any::<u8>(), 0..80), code in 1u8..=7
-                ) {
-                    let _ = decode_record(&bytes);
-                    let mut framed = vec![code];
-                    framed.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
-                    framed.extend_from_slice(&bytes);
-                    if let Ok(Some((record, len))) = decode_record(&framed) {
-                        let mut again = Vec::new();
-                        match record {
-                            Record::Head(head) => head.encode(&mut again),
-                            Record::Session(user, session) => session.encode(&user, &mut again),
-                            Record::Horizon(horizon) => horizon.encode(&mut again),
-                        Record::KeyUsage(usage) => usage.encode(&mut again),
-                        Record::Fingerprints(all) => Fingerprint::encode_all(&all, &mut again),
-                            Record::History(history) => history.encode(&mut again),
-                            Record::Kept(kept) => kept.encode(&mut again),
-                            Record::Branch(branch) => branch.encode(&mut again),
-                            Record::UserName(name) => name.encode(&mut again),
-                            Record::Change(extras, change) => change.encode(extras, &mut again),
-        Record::Clocks(clocks) => clocks.encode(&mut again),
-                            Record::Imported(imported) => imported.encode(&mut again),
-    Record::Archive(archive) => archive.encode(&mut again),
-                            Record::Key(lease, key) => key.encode(lease, &mut again),
-                            Record::Lease(lease) => lease.encode(&mut again),
-                            Record::Claim(claim) => claim.encode(&mut again),
-                            Record::User(user) => user.encode(&mut again),
-                            Record::LimitedName(name) => name.encode(&mut again),
-                            Record::RoleStart(start) => start.encode(&mut again),
-                        }
-                        // An announced address that equals the initial one may be included.
-                        // Everything else has only one encoding.
-                        prop_assert!(again == framed[..len] || code == 1);
-                    }
+        #[test]
+        fn any_bytes_are_decoded_or_refused_without_a_panic(
+            // Small bytes make valid lengths and tags.
+            bytes in proptest::collection::vec(prop_oneof![9 => 0..2_u8, 1 => any::<u8>()], 0..80)
+        ) {
+            let _ = decode_record(&bytes);
+            for code in record_type::HEAD..=record_type::DETAILED_CLAIM {
+                let mut framed = Vec::new();
+                encode_record(&mut framed, code, |out| out.extend_from_slice(&bytes));
+                let Ok(Some((record, _))) = decode_record(&framed) else { continue };
+                let again = encode(&record);
+                // The other types have optional fields that may be spelt out although they are
+                // empty, or records that a shorter type can hold.
+                if (record_type::SESSION..=record_type::USER).contains(&code) {
+                    prop_assert_eq!(&again, &framed);
+                } else if !again.is_empty() {
+                    prop_assert_eq!(decode_record(&again), Ok(Some((record, again.len()))));
                 }
             }
+        }
+    }
 }

@@ -3,8 +3,12 @@
 
 use std::num::NonZeroU16;
 
-use super::{Record, SavedChange, encode_record, record_type};
-use crate::codec::{DecodeError, Field, Name, Reader};
+use raft::Index;
+
+use super::key::Key;
+use super::{Dated, Generation, Record, encode_record, record_type};
+use crate::codec::{DecodeError, Field, Name, Reader, Rest};
+use crate::command::lease::LeaseId;
 
 /// The number that stands for the name of a user in the key history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -20,6 +24,44 @@ pub struct ChangeExtras {
 }
 
 encoded! {
+    /// One change of a key in the key history, as a snapshot stores it.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct SavedChange<'a> {
+        /// The total size in bytes of all changes ever added to the key history, up to and
+        /// including this one. It orders the changes.
+        pub offset: u64,
+        /// The change's log index and wall time.
+        pub at: Dated,
+        /// When the key was changed, in milliseconds of cluster time (the replicated clock by which
+        /// leases expire).
+        pub time_ms: u64,
+        /// The kind of change.
+        pub kind: crate::ChangeKind,
+        /// For an append: the length of the value before it.
+        pub kept_len: u32,
+        /// The key that has changed.
+        pub key: &'a [u8] as Key,
+        /// The key's record before the change, or `None` if it did not exist.
+        pub old: Option<SavedOldValue<'a>>,
+    }
+
+    /// The value and metadata that a key had before a change in the key history.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct SavedOldValue<'a> {
+        /// The old record's version.
+        pub version: u64,
+        /// The log index of the old record's last write.
+        pub modified: Index,
+        /// When the key was created, and how often it had been written.
+        pub generation: Generation,
+        /// The old record's lease.
+        pub lease: Option<LeaseId>,
+        /// CRC-32C of the whole value.
+        pub checksum: u32,
+        /// The old value. It is empty for an append, whose new value begins with the old one.
+        pub value: &'a [u8] as Rest,
+    }
+
     /// A snapshot record with the name of a user who has made changes in the key history.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SavedUserName<'a> {
@@ -94,7 +136,7 @@ pub(super) fn decode_change(code: u8, body: &[u8]) -> Result<Record<'_>, DecodeE
 mod tests {
     use super::*;
     use crate::ChangeKind;
-    use crate::snapshot::{Dated, decode_record};
+    use crate::snapshot::decode_record;
 
     #[test]
     fn the_user_of_a_change_takes_two_bytes_in_a_snapshot() {
