@@ -144,11 +144,18 @@ impl Raft {
         let reply_term = if vote_granted { term } else { self.hard_state.term };
         self.saves.queue(from, Message::PreVoteReply { term: reply_term, vote_granted });
         // This node may be the only one left that has all entries. Then waiting would help nobody.
-        let is_holding_back =
-            self.avoids_leading && !self.disk_full && matches!(self.role, Role::Follower(_));
-        if is_holding_back && self.hard_state.term < term && !self.is_up_to_date(last) {
+        if self.waits_for_others() && self.hard_state.term < term && !self.is_up_to_date(last) {
             self.campaign();
         }
+    }
+
+    /// Whether this follower only waits for another node to be elected: it avoids leading, or it
+    /// knows no leader and no candidate, and would stand unless slow disks had raised its timeout.
+    fn waits_for_others(&self) -> bool {
+        let Role::Follower(Follower { leader, timer, .. }) = &self.role else { return false };
+        let knows_nobody = leader.is_none() && self.hard_state.voted_for.is_none();
+        let is_overdue = knows_nobody && timer.timeout_ticks <= timer.ticks;
+        (self.avoids_leading || is_overdue) && !self.disk_full
     }
 
     pub(crate) fn handle_pre_vote_reply(&mut self, from: NodeId, term: Term, vote_granted: bool) {

@@ -205,9 +205,7 @@ impl Run {
                 if self.world.now_us == end_us {
                     recovery::check_progress(&self.world);
                     recovery::calm_core(&mut self.world);
-                    let bound_us = bound_us(&self.world.plan.ticks)
-                        + cut_wait_us(&self.world)
-                        + recovery::raised_timeout_us(&self.world);
+                    let bound_us = bound_us(&self.world.plan.ticks) + cut_wait_us(&self.world);
                     self.phase = Phase::Core { deadline_us: end_us + bound_us };
                 }
                 None

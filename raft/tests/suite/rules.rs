@@ -820,3 +820,19 @@ fn a_leader_announces_a_commit_to_followers_at_the_first_tick_after_applying_it(
     cluster.tick(1, 1);
     assert_eq!(sent_messages(&mut cluster), [(2, heartbeat(1, 2))]);
 }
+
+#[test]
+fn a_follower_with_the_best_log_does_not_sit_out_a_raised_timeout_after_it_has_learned_a_term() {
+    let mut cluster = node_in_role(RoleName::PreCandidate, 3, start(1, &[1, 1], 0));
+    cluster.input(1, |raft| raft.set_timeouts(slow(500), []));
+    cluster.step(1, 2, pre_vote_reply(2, false));
+    // A node with a shorter log keeps asking. It may win at first, with the vote of the third.
+    for (ticks, role) in [(0, RoleName::Follower), (20, RoleName::PreCandidate)] {
+        for _ in 0..ticks {
+            cluster.tick(1, 1);
+        }
+        assert_eq!(cluster.raft(1).role(), RoleName::Follower);
+        cluster.step(1, 2, pre_vote(3, (1, 1)));
+        assert_eq!(cluster.raft(1).role(), role);
+    }
+}

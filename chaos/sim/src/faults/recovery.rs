@@ -26,15 +26,6 @@ pub(crate) fn bound_us(ticks: &Ticks) -> u64 {
     40 * ticks.election_us() + 20_000_000
 }
 
-/// Returns the extra time for one more election, if slow disks or links have raised the timeouts of
-/// the healthy majority. `bound_us` covers only one such election, and the node with the best log
-/// may lose its first because its term is old.
-pub(crate) fn raised_timeout_us(world: &World) -> u64 {
-    let running = world.core.iter().filter_map(|node| world.hosts[*node].process.as_ref());
-    // A node waits for up to twice its timeout.
-    2 * running.map(|process| process.extra_timeout_us()).max().unwrap_or(0)
-}
-
 /// The time between two kills of a node in a crash loop.
 const KILL_INTERVAL_US: u64 = 700_000;
 
