@@ -121,7 +121,7 @@ impl Replay {
     pub fn last_change(&self) -> Option<(ChangeKind, Option<&str>)> {
         let history = &self.state.keyspace.history;
         let change = history.last_change().filter(|_| self.has_changed_keys)?;
-        Some((change.kind, history.user_of(change)))
+        Some((change.kind, history.user_of(&change)))
     }
 
     /// Returns the command of the last applied entry and the users before it, if it has changed any

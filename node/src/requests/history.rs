@@ -40,7 +40,7 @@ impl Node {
         self.state.keyspace.few_changes_after(range, since).is_none_or(|mut changes| {
             changes.any(|change| {
                 self.requests.shares.charge(account, STEP_WORK + change.key.len() / STEP_WORK);
-                range.contains(&change.key)
+                range.contains(change.key)
             })
         })
     }

@@ -260,8 +260,10 @@ fn a_write_that_causes_much_work_uses_up_its_users_turn() {
     let node = &mut leader.node;
     node.end_turn(0, 0);
     assert!(node.account(CLIENT).is_limited() && node.account(CLIENT).may_work());
-    // The request is short, but the append copies the long value.
+    // An append costs what it adds, but an increment must read the long value.
     assert_eq!(write(node, &Op::append(b"k", b"!")), None);
+    assert!(node.account(CLIENT).may_work());
+    assert_eq!(write(node, &Op::incr(b"k", 1)), None);
     assert!(!node.account(CLIENT).may_work());
 }
 

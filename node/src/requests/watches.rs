@@ -174,7 +174,7 @@ impl Watches {
         }
         let mut changed = Vec::new();
         for change in history.after(KeyRange::ALL, seen, 0) {
-            self.unchanged.find(&change.key, &mut |id| changed.push(id));
+            self.unchanged.find(change.key, &mut |id| changed.push(id));
             for id in changed.drain(..) {
                 self.changed(id, change.at.position.prev());
             }
@@ -316,7 +316,7 @@ mod tests {
 
     use super::*;
     use crate::requests::reads::Wanted;
-    use crate::state::history::change::{Moment, TimeLeft};
+    use crate::state::history::change::Moment;
 
     fn at(position: u64) -> Moment {
         Moment { position: Index(position), time_ms: 0 }
@@ -377,7 +377,7 @@ mod tests {
             watches.wait(request(client), keys(from, to, 3), false, WAIT_US, 0);
         }
         for (position, key) in [(6, b"a"), (7, b"b"), (8, b"b")] {
-            history.push(at(position), ChangeKind::Put, key, None, TimeLeft::default(), "");
+            history.push(at(position), ChangeKind::Put, key, None, None, "");
         }
         watches.applied(&history, Index(9));
         assert_eq!(due(&mut watches, WATCH_PACE_US), [(1, 5), (2, 6)]);
@@ -393,7 +393,7 @@ mod tests {
         let mut history = History::default();
         let all = || keys(b"", b"z", 0);
         watches.wait(request(1), all(), false, WAIT_US, 100);
-        history.push(at(1), ChangeKind::Put, b"k", None, TimeLeft::default(), "");
+        history.push(at(1), ChangeKind::Put, b"k", None, None, "");
         watches.applied(&history, Index(1));
         watches.wait(request(2), all(), true, WAIT_US, 200);
         watches.wait(request(3), all(), true, 0, 200);
@@ -413,7 +413,7 @@ mod tests {
         }
         watches.pauses.sleep(true, 0);
         watches.pauses.wake(pause_us);
-        history.push(at(1), ChangeKind::Put, b"k", None, TimeLeft::default(), "");
+        history.push(at(1), ChangeKind::Put, b"k", None, None, "");
         watches.applied(&history, Index(1));
         watches
     }

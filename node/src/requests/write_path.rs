@@ -186,7 +186,7 @@ impl Node {
         let bytes = write.command.len();
         let changed_len = self.state.keyspace.changed_len(op);
         let key_count = op.key_count();
-        if changed_len > CHANGED_VALUES_LEN_MAX {
+        if changed_len.appended + changed_len.read > CHANGED_VALUES_LEN_MAX {
             return Stop::rejected(RejectedReason::TooLarge);
         }
         let work = match *op.op() {
@@ -194,7 +194,7 @@ impl Node {
             Op::User(_) => {
                 STEP_WORK * (self.state.users.encoded_len() + self.requests.watches.len())
             }
-            _ => changed_len + REQUEST_WORK * key_count.saturating_sub(1),
+            _ => changed_len.read + REQUEST_WORK * key_count.saturating_sub(1),
         };
         write.work += work;
         let work = work + self.charge_examined(account, op);

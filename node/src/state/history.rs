@@ -12,6 +12,7 @@
 //! **It is replicated**: in snapshots and in the digest, and cut at the same change on every node.
 //! With a budget of 0, each node has its own in memory instead, since watches need one.
 
+mod block; // consecutive changes in one piece of memory
 mod branch; // the older changes, by prefix
 pub(crate) mod change; // one change, and the order of changes
 pub(crate) mod clock_record; // the jumps of the wall clock
@@ -23,12 +24,10 @@ pub(crate) mod snapshot; // the history in a snapshot
 mod tests;
 mod user_names; // the names of the users who have made the changes
 
-use std::rc::Rc;
-
 use branch::{BATCH_BYTES_MAX, BRANCH_BYTES, Branch};
-use change::{Change, Moment, Stamp, TimeLeft};
+use change::{Change, Moment, Stamp};
 use clock_record::ClockRecord;
-use index::KeyIndex;
+use index::{Entry, KeyIndex};
 use itertools::Itertools as _;
 use queue::Queue;
 use raft::Index;
@@ -38,7 +37,7 @@ use wire::{ChangeKind, ClockNote, HistoryBudget, HistoryLimit, HistoryStatus, Im
 use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::map::key::KeyRange;
-use crate::state::map::slot::Slot;
+use crate::state::map::slot::{Slot, Value};
 use crate::work::CHANGE_WORK;
 
 /// A leaf of the prefix tree that holds the history's older changes is split once it exceeds the
@@ -136,7 +135,8 @@ impl History {
         self.retention.wall_ms
     }
 
-    /// Returns the approximate memory of the history, which is more than its length in a snapshot.
+    /// Returns the size that counts towards the history's limit. It is more than the memory of the
+    /// changes, and than their length in a snapshot.
     pub(crate) fn bytes(&self) -> u64 {
         self.recent.bytes() + self.older_bytes()
     }
@@ -222,8 +222,12 @@ impl History {
     /// changes first. It gets what the complete, recent part leaves of the total limit, but only a
     /// small amount once all its changes have exceeded the age limit.
     fn older_limit(&self, now_ms: u64) -> u64 {
+        self.older_limit_beside(self.recent.bytes(), now_ms)
+    }
+
+    fn older_limit_beside(&self, recent_bytes: u64, now_ms: u64) -> u64 {
         let limit = self.limit_bytes();
-        let left = limit - self.recent.bytes().min(HistoryStatus::spared_bytes(limit));
+        let left = limit - recent_bytes.min(HistoryStatus::spared_bytes(limit));
         let are_all_old = self.is_old(self.retention.older_time_ms, now_ms);
         if are_all_old { left.min(self.bounds.old_history_bytes) } else { left }
     }
@@ -311,15 +315,15 @@ impl History {
     }
 
     /// Records a change of a key, and drops only as many old changes as the new one displaces.
-    /// `left` is the time that the lease of the `old` record has left. `user` has made the change,
-    /// or is empty.
+    /// `left_ms` is the time that the lease of the `old` record has left. `user` has made the
+    /// change, or is empty.
     pub(crate) fn push(
         &mut self,
         now: Moment,
         kind: ChangeKind,
         key: &[u8],
-        old: Option<Slot<&[u8]>>,
-        left: TimeLeft,
+        old: Option<Slot<Value<'_>>>,
+        left_ms: Option<u64>,
         user: &str,
     ) {
         self.retention.wall_ms = self.retention.wall_ms.max(self.entry_wall_ms);
@@ -331,9 +335,9 @@ impl History {
         let recent_max = self.recent.bytes().max(HistoryStatus::spared_bytes(limit));
         let bytes_max = self.bytes().max(limit);
         let user = self.index.users.number_or_add(user);
-        let change = Rc::new(Change { left, user, ..change });
+        let change = Change { left_ms, user, ..change };
         self.index.add(&change);
-        self.recent.push(change);
+        self.recent.push(&change);
         while self.recent.bytes() > recent_max {
             self.move_to_older(now.time_ms);
         }
@@ -359,7 +363,7 @@ impl History {
         if self.older.total.first <= start {
             self.older.drop_up_to(BATCH_BYTES_MAX, start, &mut |change| self.index.remove(change));
         } else if self.has_compacted() {
-            self.index.remove(self.recent.pop()?);
+            self.recent.pop(|change| self.index.remove(change))?;
         } else if self.older_bytes() > self.older_limit(now_ms) {
             self.drop_busiest(now_ms);
         } else if self.must_move(now_ms) {
@@ -382,7 +386,7 @@ impl History {
     fn has_compacted(&self) -> bool {
         let start = self.retention.start.position;
         self.older.total.first <= start
-            || self.recent.first().is_some_and(|first| first.at.position <= start)
+            || self.recent.first_at().is_some_and(|first| first.position <= start)
     }
 
     /// Returns whether a change must move from the history's recent part, which is complete, to its
@@ -395,13 +399,15 @@ impl History {
     }
 
     fn move_to_older(&mut self, now_ms: u64) {
-        let change = self.recent.pop().expect("there are recent changes");
+        let change = self.recent.first().expect("there are recent changes");
         (
             self.retention.older_offset,
             self.retention.older_position,
             self.retention.older_time_ms,
         ) = (change.offset, change.at.position, change.time_ms);
-        self.older.add(change, self.older_limit(now_ms) / LEAF_PARTS);
+        let limit = self.older_limit_beside(self.recent.bytes() - change.bytes(), now_ms);
+        self.older.add(&change, limit / LEAF_PARTS);
+        self.recent.pop(|_| {});
     }
 
     fn drop_busiest(&mut self, now_ms: u64) {
@@ -412,7 +418,7 @@ impl History {
     // Reading.
 
     /// Returns the name of the user who has made a change of this history.
-    pub(crate) fn user_of(&self, change: &Change) -> Option<&str> {
+    pub(crate) fn user_of(&self, change: &Change<'_>) -> Option<&str> {
         self.index.users.name(change.user?)
     }
 
@@ -422,8 +428,8 @@ impl History {
     }
 
     /// Returns the newest change, unless it is no longer among the recent ones.
-    pub(crate) fn last_change(&self) -> Option<&Change> {
-        self.recent.last_early(&|_| true)
+    pub(crate) fn last_change(&self) -> Option<Change<'_>> {
+        self.recent.last_early(|_| true)
     }
 
     /// Returns the log position and time after which all changes of `range` are kept. The other
@@ -454,7 +460,7 @@ impl History {
     /// Returns the position and time of the last change that satisfies `is_early`, whether kept or
     /// dropped, or else the start of the history. Changes outside `range` may be ignored.
     fn last_where(&self, range: KeyRange<'_>, is_early: impl Fn(Dated) -> bool) -> Dated {
-        let last_of = |queue: &Queue| Some(queue.last_early(&|change| is_early(change.at))?.at);
+        let last_of = |queue: &Queue| Some(queue.last_early(|change| is_early(change.at))?.at);
         let last = last_of(&self.recent).or_else(|| {
             let of_branch =
                 |of: &Branch| last_of(&of.changes).max(of.lost.filter(|at| is_early(*at)));
@@ -466,7 +472,7 @@ impl History {
     /// Returns whether the log position `since` is so old that more than `FEW_CHANGES` changes may
     /// follow it, too many to scan cheaply.
     pub(crate) fn is_far_back(&self, since: Index) -> bool {
-        let mut later = self.recent.skip_early(&|change| change.at.position <= since);
+        let mut later = self.recent.skip_early(|change| change.at.position <= since);
         since < self.retention.older_position || later.nth(FEW_CHANGES).is_some()
     }
 
@@ -496,13 +502,13 @@ impl History {
         range: KeyRange<'a>,
         since: Index,
         cursor: u64,
-    ) -> impl Iterator<Item = &'a Change> {
+    ) -> impl Iterator<Item = Change<'a>> {
         let later = move |queue: &'a Queue| {
-            queue.skip_early(&|change| change.at.position <= since || change.offset <= cursor)
+            queue.skip_early(|change| change.at.position <= since || change.offset <= cursor)
         };
         let older = self.branches(range, since).map(move |branch| later(&branch.changes));
         let older = older.kmerge_by(|one, other| one.offset < other.offset);
-        older.chain(later(&self.recent)).map(Rc::as_ref)
+        older.chain(later(&self.recent))
     }
 
     /// Returns the first two deletes of each key of `range` after the point `then` in the history.
@@ -512,8 +518,8 @@ impl History {
         range: KeyRange<'a>,
         then: Stamp,
         descending: bool,
-    ) -> impl Iterator<Item = &'a Change> {
-        self.index.deletes(range, then, descending)
+    ) -> impl Iterator<Item = Change<'a>> {
+        self.index.deletes(range, then, descending).map(|(key, entry)| self.find(key, entry))
     }
 
     /// Returns whether the key was deleted after `position`. Always false if the history is not
@@ -524,8 +530,16 @@ impl History {
 
     /// Returns the first change after `then` that modified or deleted the key. Creations are
     /// skipped.
-    pub(super) fn next_change(&self, key: &[u8], then: Stamp) -> Option<&Change> {
-        self.index.next(key, then).first
+    pub(super) fn next_change(&self, key: &[u8], then: Stamp) -> Option<Change<'_>> {
+        self.index.next(key, then).first.map(|entry| self.find(key, entry))
+    }
+
+    /// Returns the change of `key` for which the index has this entry.
+    fn find(&self, key: &[u8], Entry { offset, .. }: Entry) -> Change<'_> {
+        let is_older = offset <= self.retention.older_offset;
+        let queue = if is_older { &self.older.leaf_of(key).changes } else { &self.recent };
+        let found = queue.last_early(|change| change.offset <= offset);
+        found.filter(|change| change.offset == offset).expect("the index has only kept changes")
     }
 
     /// Returns the record that a key had at `then`, by undoing the changes that led to `present`.
@@ -540,14 +554,14 @@ impl History {
             return present;
         }
         let next = self.index.next(key, then);
-        let first = next.first?;
+        let first = self.find(key, next.first?);
         // If that record is newer, the key was created in between.
         let old = first.old().filter(is_older)?;
         if first.kind != ChangeKind::Append {
             return Some(old);
         }
         // An append keeps no value. The old one is a prefix of the next value that is stored whole.
-        let longer = next.replacing.map_or(present, |change| change.old())?;
+        let longer = next.replacing.map_or(present, |entry| self.find(key, entry).old())?;
         Some(old.with(&longer.value[..first.kept_len as usize]))
     }
 }

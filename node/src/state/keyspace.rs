@@ -29,7 +29,7 @@ use writer::Writer;
 use crate::limits::Bounds;
 use crate::state::hash::mix;
 use crate::state::history::History;
-use crate::state::history::change::{Moment, TimeLeft};
+use crate::state::history::change::Moment;
 use crate::state::leases::{LeaseKind, Leases};
 use crate::state::locks::{ClaimId, Listed, Locks};
 use crate::state::map::Map;
@@ -90,6 +90,15 @@ pub(crate) struct Keyspace {
     pub(crate) locks: Locks,
 }
 
+/// The length of the stored values from which an operation makes new ones.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct ChangedLen {
+    /// The values that it appends to. They are copied only now and then, to make room.
+    pub(crate) appended: usize,
+    /// The values that it must read.
+    pub(crate) read: usize,
+}
+
 impl Keyspace {
     /// Enforces the rule that no reply, snapshot or digest shows half of an entry.
     ///
@@ -144,13 +153,13 @@ impl Keyspace {
         }
     }
 
-    /// Returns the length of the stored values that `op` must read or may have to copy.
-    pub(crate) fn changed_len(&self, op: &DecodedOp<'_>) -> usize {
-        let mut len = 0;
-        op.for_each_write(|key, write| {
-            if write.traits().reads_old {
-                len += self.value_len(key);
-            }
+    /// Returns the length of the stored values from which `op` makes new ones.
+    pub(crate) fn changed_len(&self, op: &DecodedOp<'_>) -> ChangedLen {
+        let mut len = ChangedLen::default();
+        op.for_each_write(|key, write| match write {
+            Write::Append { .. } => len.appended += self.value_len(key),
+            _ if write.traits().reads_old => len.read += self.value_len(key),
+            _ => {}
         });
         len
     }
@@ -212,6 +221,12 @@ impl Keyspace {
             })
             .unwrap()
         });
+    }
+
+    /// Returns where a key's value lies in memory.
+    #[cfg(test)]
+    pub(crate) fn value_address(&self, key: &[u8]) -> Option<std::ops::Range<*const u8>> {
+        self.map.get(key).map(|slot| slot.value.as_ptr_range())
     }
 
     /// Returns the length of a key's value, or 0 if the key does not exist.
@@ -624,9 +639,11 @@ impl Keyspace {
     ) -> u64 {
         let key_sums = KeySums::of(key);
         let new = self.map.write(key, |old| {
-            self.work.add(CHANGE_WORK + old.map_or(0, |old| old.value.len()) + added.len());
+            // A replaced value displaces as many bytes in the history. An append replaces nothing.
+            let replaced = old.filter(|_| kind != ChangeKind::Append);
+            self.work.add(CHANGE_WORK + replaced.map_or(0, |old| old.value.len()) + added.len());
             if let Some(old) = old {
-                self.views.before_write(key, old);
+                self.work.add(self.views.before_write(key, old.plain()));
                 self.slots_digest =
                     self.slots_digest.wrapping_sub(old.digest(key_sums, old.value.len()));
                 self.data_bytes -= counted_bytes(key, old.value.len());
@@ -664,7 +681,7 @@ impl Keyspace {
         self.work.add(CHANGE_WORK + key.len());
         self.map.remove(key, |slot| {
             self.work.add(slot.value.len());
-            self.views.before_write(key, slot);
+            self.work.add(self.views.before_write(key, slot.plain()));
             let left =
                 time_left(&self.leases, slot.lease.filter(|_| self.keeps_time_left), self.now);
             self.leases.move_key(key, slot.lease, None);
@@ -682,8 +699,8 @@ impl Keyspace {
 /// Returns the time that a key's lease has left. Call it before the key leaves the lease, which may
 /// end with its last key.
 #[inline]
-fn time_left(leases: &Leases, lease: Option<LeaseId>, now: Moment) -> TimeLeft {
-    lease.map(|lease| leases.time_left(lease, now)).unwrap_or_default()
+fn time_left(leases: &Leases, lease: Option<LeaseId>, now: Moment) -> Option<u64> {
+    lease.map(|lease| leases.time_left(lease, now))
 }
 
 fn counted_bytes(key: &[u8], value_len: usize) -> u64 {

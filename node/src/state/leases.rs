@@ -11,7 +11,7 @@ use wire::snapshot::SavedLease;
 use wire::{Holder, KeyLease, LeaseId, LeaseStatus, NewLease};
 
 use crate::state::hash::{mix, mix_name};
-use crate::state::history::change::{Moment, TimeLeft};
+use crate::state::history::change::Moment;
 use crate::state::snapshot::{Table, encoded};
 
 /// The memory that is counted for each lease.
@@ -194,10 +194,9 @@ impl Leases {
 
     /// Returns the time that a lease had left when the entry `now` began, even if that entry has
     /// revoked it.
-    pub(crate) fn time_left(&self, id: LeaseId, now: Moment) -> TimeLeft {
+    pub(crate) fn time_left(&self, id: LeaseId, now: Moment) -> u64 {
         let revoked = self.revoked.as_ref().filter(|it| (it.lease, it.at) == (id, now.position));
-        let left_ms = revoked.map_or(self.of_key(id, now.time_ms).remaining_ms, |it| it.left_ms);
-        TimeLeft::new(Some(left_ms))
+        revoked.map_or(self.of_key(id, now.time_ms).remaining_ms, |it| it.left_ms)
     }
 
     /// Returns whether the lease exists and is neither expired nor revoked. An expired lease may

@@ -15,7 +15,7 @@ use std::ops::Bound::{self, Excluded, Included};
 use key::{Key, KeyRange};
 use leaf::Leaf;
 use separators::{RangeId, Separators};
-use slot::{NewValue, Slot};
+use slot::{NewValue, Slot, Value};
 use sorted_keys::common_len;
 
 pub(crate) struct Map {
@@ -66,7 +66,7 @@ impl Map {
     pub(crate) fn write<'v>(
         &mut self,
         key: &[u8],
-        change: impl FnOnce(Option<Slot<&[u8]>>) -> Slot<NewValue<'v>>,
+        change: impl FnOnce(Option<Slot<Value<'_>>>) -> Slot<NewValue<'v>>,
     ) -> Slot<NewValue<'v>> {
         if self.ends_before(key) {
             let slot = change(None);
@@ -76,7 +76,7 @@ impl Map {
         let mut range = self.leaves.find(key);
         let leaf = self.leaves.value(range);
         let mut search = leaf.search(key);
-        let slot = change(search.ok().map(|number| leaf.slot(number)));
+        let slot = change(search.ok().map(|number| leaf.shareable_slot(number)));
         while !self.leaves.value_mut(range).try_write(search, key, &slot) {
             self.split_for(range, key);
             range = self.leaves.find(key);
@@ -124,11 +124,11 @@ impl Map {
     }
 
     /// Removes a key, after passing its slot to `before`. Returns whether it existed.
-    pub(crate) fn remove(&mut self, key: &[u8], before: impl FnOnce(Slot<&[u8]>)) -> bool {
+    pub(crate) fn remove(&mut self, key: &[u8], before: impl FnOnce(Slot<Value<'_>>)) -> bool {
         let range = self.leaves.find(key);
         let leaf = self.leaves.value_mut(range);
         let Some(number) = leaf.find(key) else { return false };
-        before(leaf.slot(number));
+        before(leaf.shareable_slot(number));
         leaf.remove(number);
         if number == 0 {
             self.first_key_changed(range);
@@ -256,7 +256,8 @@ mod tests {
                 let old = model.remove(&key);
                 let old = old.as_ref().map(Slot::borrowed);
                 if action < 2 {
-                    assert_eq!(map.remove(&key, |slot| assert_eq!(Some(slot), old)), old.is_some());
+                    let existed = map.remove(&key, |slot| assert_eq!(Some(slot.plain()), old));
+                    assert_eq!(existed, old.is_some());
                 } else {
                     let (kept, lease) = match old {
                         Some(old) if action == 2 => (old.value, old.lease),
@@ -265,7 +266,7 @@ mod tests {
                         ),
                     };
                     let new = map.write(&key, |found| {
-                        assert_eq!(found, old);
+                        assert_eq!(found.map(Slot::plain), old);
                         Slot {
                             value: NewValue { kept_len: kept.len(), added: &added },
                             lease,

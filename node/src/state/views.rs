@@ -206,10 +206,10 @@ impl Views {
     }
 
     /// Saves a key's current value for the views that have yet to read it. Call it before the key
-    /// is changed or removed.
-    pub(crate) fn before_write(&mut self, key: &[u8], value: Slot<&[u8]>) {
+    /// is changed or removed. Returns the number of bytes that it has copied.
+    pub(crate) fn before_write(&mut self, key: &[u8], value: Slot<&[u8]>) -> usize {
         // A key written after the view was opened is saved already, or did not exist then.
-        self.save(key, value, |view| value.modified <= view.position);
+        self.save(key, value, |view| value.modified <= view.position)
     }
 
     /// Makes the open views skip a key that was just written, even if its record gets an older
@@ -219,14 +219,14 @@ impl Views {
     }
 
     /// Saves a value for the views that it `concerns`, unless they have read its key, or have saved
-    /// a value for it.
+    /// a value for it. Returns the number of bytes that it has copied.
     #[inline]
-    fn save(&mut self, key: &[u8], value: Slot<&[u8]>, concerns: impl Fn(&View) -> bool) {
+    fn save(&mut self, key: &[u8], value: Slot<&[u8]>, concerns: impl Fn(&View) -> bool) -> usize {
         let is_needed = |view: &View| {
             concerns(view) && view.is_ahead(key) && !view.saved.contains(&Key::from(key))
         };
         if !self.open.values().any(is_needed) {
-            return;
+            return 0;
         }
         let saved = SavedValue(Rc::new(OldValue {
             key: Key::from(key),
@@ -255,6 +255,7 @@ impl Views {
             self.retire(id);
         }
         self.enforce_memory_limit();
+        value.value.len()
     }
 
     /// Brings the memory of old values within its limit. It first frees the values of closed views,

@@ -80,8 +80,8 @@ impl Branch {
 
     /// Adds a change. A leaf may have several keys while it is not larger than `leaf_bytes`, which
     /// keeps the tree small enough for the processor's caches.
-    pub(super) fn add(&mut self, change: Rc<Change>, leaf_bytes: u64) {
-        let common = &change.key[..common_len(&self.prefix, &change.key)];
+    pub(super) fn add(&mut self, change: &Change<'_>, leaf_bytes: u64) {
+        let common = &change.key[..common_len(&self.prefix, change.key)];
         if common.len() < self.prefix.len() || self.is_key && common.len() < change.key.len() {
             self.widen(common, leaf_bytes);
         }
@@ -108,9 +108,9 @@ impl Branch {
         self.update_total();
     }
 
-    fn add_to_child(&mut self, change: Rc<Change>, leaf_bytes: u64) {
-        let key = &*change.key;
-        let byte = self.byte_of(&change.key);
+    fn add_to_child(&mut self, change: &Change<'_>, leaf_bytes: u64) {
+        let key = change.key;
+        let byte = self.byte_of(key);
         let place = self.children.partition_point(|(other, _)| *other < byte);
         match self.children.get(place).filter(|(other, _)| *other == byte) {
             Some((_, child)) => self.total.bytes -= child.total.bytes,
@@ -128,8 +128,8 @@ impl Branch {
 
     fn split_if_large(&mut self, leaf_bytes: u64) {
         if leaf_bytes < self.changes.bytes() && !self.is_key && self.prefix.len() < PREFIX_LEN_MAX {
-            while let Some(change) = self.changes.pop() {
-                self.add_to_child(change, leaf_bytes);
+            for change in std::mem::take(&mut self.changes).skip_early(|_| false) {
+                self.add_to_child(&change, leaf_bytes);
             }
             self.update_total();
         }
@@ -162,7 +162,7 @@ impl Branch {
         &mut self,
         bytes: u64,
         leaf_bytes: u64,
-        dropped: &mut dyn FnMut(Rc<Change>),
+        dropped: &mut dyn FnMut(&Change<'_>),
     ) {
         self.split_if_large(leaf_bytes); // the limit may have fallen
         let left = self.total.bytes.saturating_sub(bytes.max(1));
@@ -185,12 +185,13 @@ impl Branch {
 
     /// Turns this fork into a leaf with the changes of all its descendants.
     fn merge_children(&mut self) {
-        let all = self.within(KeyRange::ALL).map(|branch| branch.changes.skip_early(&|_| false));
-        let all = all.kmerge_by(|one, other| one.offset < other.offset).cloned().collect_vec();
-        *self = Branch::of_prefix(&self.prefix, self.total.last_lost);
-        for change in all {
-            self.changes.push(change);
+        let all = self.within(KeyRange::ALL).map(|branch| branch.changes.skip_early(|_| false));
+        let mut changes = Queue::default();
+        for change in all.kmerge_by(|one, other| one.offset < other.offset) {
+            changes.push(&change);
         }
+        *self = Branch::of_prefix(&self.prefix, self.total.last_lost);
+        self.changes = changes;
     }
 
     /// Drops about `bytes` of the changes up to the log position `last`, to which the history was
@@ -199,7 +200,7 @@ impl Branch {
         &mut self,
         bytes: u64,
         last: Index,
-        dropped: &mut dyn FnMut(Rc<Change>),
+        dropped: &mut dyn FnMut(&Change<'_>),
     ) {
         self.lost.take_if(|lost| lost.position <= last);
         self.drop_batch(bytes, last, dropped);
@@ -221,14 +222,13 @@ impl Branch {
         &mut self,
         bytes: u64,
         last: Index,
-        dropped: &mut dyn FnMut(Rc<Change>),
+        dropped: &mut dyn FnMut(&Change<'_>),
     ) -> Option<Dated> {
         let left = self.changes.bytes().saturating_sub(bytes.max(1));
         let mut at = None;
-        while left < self.changes.bytes() && self.changes.first()?.at.position <= last {
-            let change = self.changes.pop()?;
-            at = Some(change.at);
-            dropped(change);
+        while left < self.changes.bytes() && self.changes.first_at()?.position <= last {
+            at = self.changes.first_at();
+            self.changes.pop(&mut *dropped);
         }
         at
     }
@@ -242,6 +242,17 @@ impl Branch {
     }
 
     // Reading.
+
+    /// Returns the leaf that has the changes of `key`, if the tree has any.
+    pub(super) fn leaf_of(&self, key: &[u8]) -> &Branch {
+        let mut branch = self;
+        while let Ok(place) =
+            branch.children.binary_search_by_key(&branch.byte_of(key), |(byte, _)| *byte)
+        {
+            branch = &branch.children[place].1;
+        }
+        branch
+    }
 
     /// Returns the position and time of the newest dropped change that may have been in `range`.
     pub(super) fn last_lost(&self, range: KeyRange<'_>) -> Option<Dated> {
@@ -294,7 +305,7 @@ impl Total {
 
     /// Returns the summary of a branch without children.
     fn of(prefix: &[u8], lost: Option<Dated>, changes: &Queue) -> Total {
-        let first = changes.first().map(|first| first.at).into_iter().chain(lost).min();
+        let first = changes.first_at().into_iter().chain(lost).min();
         Total {
             bytes: BRANCH_BYTES + prefix.len() as u64 + changes.bytes(),
             last_lost: lost,

@@ -1,15 +1,12 @@
 //! One change of a key, and the order of changes.
 
-use std::num::NonZeroU64;
-
 use crc32c::crc32c;
 use raft::Index;
 use wire::ChangeKind;
 use wire::snapshot::{Dated, UserNumber};
 
 use crate::state::hash::mix;
-use crate::state::map::key::Key;
-use crate::state::map::slot::{KeySums, Slot};
+use crate::state::map::slot::{KeySums, Slot, Value};
 
 /// A log entry's index and cluster time (the clock by which leases expire).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -35,22 +32,16 @@ impl Stamp {
     }
 }
 
-/// The time that a lease had left, if it is known. It takes no more memory than a number.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct TimeLeft(Option<NonZeroU64>);
-
-impl TimeLeft {
-    pub(crate) fn new(ms: Option<u64>) -> TimeLeft {
-        TimeLeft(ms.map(|ms| NonZeroU64::MIN.saturating_add(ms)))
-    }
-
-    pub(crate) fn ms(self) -> Option<u64> {
-        self.0.map(|plus_one| plus_one.get() - 1)
-    }
+/// The place of a change among all others.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark {
+    pub(super) offset: u64,
+    pub(super) at: Dated,
 }
 
-#[derive(Debug)]
-pub(crate) struct Change {
+/// A change of a key. It borrows its bytes from the block in which the history has packed it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Change<'a> {
     /// The total size of all changes ever made, up to and including this one. It identifies the
     /// change, and measures its age.
     pub(crate) offset: u64,
@@ -58,56 +49,55 @@ pub(crate) struct Change {
     /// The cluster time of the change, which decides how long it is kept.
     pub(super) time_ms: u64,
     pub(crate) kind: ChangeKind,
-    pub(crate) key: Key,
+    pub(crate) key: &'a [u8],
     /// The length that the value had before an append, and 0 for other changes.
     pub(crate) kept_len: u32,
     /// The record that the change replaced, if the key existed. For an append the value is left
     /// empty.
-    pub(super) old: Option<Slot<Box<[u8]>>>,
+    pub(super) old: Option<Slot<Value<'a>>>,
     /// The time that the lease of the replaced record had left. It is kept from level 7 on.
-    pub(crate) left: TimeLeft,
+    pub(crate) left_ms: Option<u64>,
     /// The user who has made the change, in the history's `UserNames`. It is kept from level 7 on.
     pub(crate) user: Option<UserNumber>,
 }
 
-impl Change {
+impl<'a> Change<'a> {
     pub(super) fn new(
         last_offset: u64,
         Moment { position, time_ms }: Moment,
         wall_ms: u64,
         kind: ChangeKind,
-        key: &[u8],
-        old: Option<Slot<&[u8]>>,
-    ) -> Change {
-        let value = old.map_or(&[][..], |old| old.value);
-        let (kept, replaced) =
-            value.split_at(if kind == ChangeKind::Append { value.len() } else { 0 });
-        Change {
-            offset: last_offset + Change::bytes_for(key, replaced),
+        key: &'a [u8],
+        old: Option<Slot<Value<'a>>>,
+    ) -> Change<'a> {
+        let (kept_len, old) = match old {
+            Some(old) if kind == ChangeKind::Append => {
+                (old.value.len(), Some(old.with(Value::Plain(&[]))))
+            }
+            _ => (0, old),
+        };
+        let change = Change {
+            offset: last_offset,
             at: Dated { position, wall_ms },
             time_ms,
             kind,
-            key: key.into(),
-            kept_len: u32::try_from(kept.len()).expect("at most VALUE_LEN_MAX"),
-            old: old.map(|old| old.with(replaced.into())),
-            left: TimeLeft::default(),
+            key,
+            kept_len: u32::try_from(kept_len).expect("at most VALUE_LEN_MAX"),
+            old,
+            left_ms: None,
             user: None,
-        }
+        };
+        Change { offset: last_offset + change.bytes(), ..change }
     }
 
-    /// Returns the bytes that a change counts towards the history's budget, including the copy of
-    /// its key in the index.
-    pub(crate) fn bytes_for(key: &[u8], replaced: &[u8]) -> u64 {
-        wire::HistoryStatus::change_bytes(key, replaced)
-    }
-
+    /// Returns the bytes that the change counts towards the history's budget.
     pub(super) fn bytes(&self) -> u64 {
-        Change::bytes_for(&self.key, self.old().map_or(&[], |old| old.value))
+        wire::HistoryStatus::change_bytes(self.key, self.old.map_or(&[], |old| old.value.bytes()))
     }
 
     /// Returns the record that the change replaced. For an append the value is left empty.
-    pub(crate) fn old(&self) -> Option<Slot<&[u8]>> {
-        self.old.as_ref().map(|old| old.with(&*old.value))
+    pub(crate) fn old(&self) -> Option<Slot<&'a [u8]>> {
+        self.old.map(Slot::plain)
     }
 
     pub(crate) fn is_delete(&self) -> bool {
@@ -130,10 +120,10 @@ impl Change {
     pub(super) fn digest(&self) -> u64 {
         let old =
             self.old().map_or(0, |old| old.digest(KeySums::default(), self.kept_len as usize));
-        let key = u64::from(crc32c(&self.key)) << 8 | self.kind as u64;
+        let key = u64::from(crc32c(self.key)) << 8 | self.kind as u64;
         [key, self.offset, self.at.position.0, self.at.wall_ms ^ self.time_ms.rotate_left(32)]
             .into_iter()
-            .chain(self.left.ms())
+            .chain(self.left_ms)
             .chain(self.user.map(|user| u64::from(user.0.get()) << 48))
             .fold(old, |digest, part| mix(digest ^ part))
     }

@@ -5,7 +5,6 @@
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::hash::BuildHasher as _;
-use std::rc::Rc;
 
 use foldhash::HashMap;
 use foldhash::quality::RandomState;
@@ -26,7 +25,7 @@ pub(super) struct KeyIndex {
     puts: Versions,
     appends: Versions,
     /// The deletes and expiries. They are in a tree because range reads need them in key order.
-    deletes: MaxTree<Delete, Stamp>,
+    deletes: MaxTree<(Key, Entry), Stamp>,
     /// Hashes a delete's offset to the random priority that balances the tree.
     priorities: RandomState,
     /// The number of changes in the history, including creations.
@@ -41,25 +40,28 @@ pub(super) struct KeyIndex {
 /// the keys. The tables are never iterated, so no result depends on that.
 #[derive(Default, Debug)]
 struct Versions {
-    shards: Vec<HashMap<Key, VecDeque<Rc<Change>>>>,
+    shards: Vec<HashMap<Key, VecDeque<Entry>>>,
     hasher: RandomState,
 }
 
-/// A change that deleted a key, ordered by key and then by time.
-#[derive(Debug)]
-struct Delete(Rc<Change>);
+/// An entry of the index. With its key, it suffices to find a change in the history.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Entry {
+    pub(super) offset: u64,
+    stamp: Stamp,
+}
 
 /// The first changes of a key after some point in its history.
-pub(super) struct NextChanges<'a> {
+pub(super) struct NextChanges {
     /// The first put, append or delete.
-    pub(super) first: Option<&'a Change>,
+    pub(super) first: Option<Entry>,
     /// The first put or delete. Unlike an append, it stores the whole old value.
-    pub(super) replacing: Option<&'a Change>,
+    pub(super) replacing: Option<Entry>,
 }
 
 impl KeyIndex {
     /// Adds a change, which must be the newest of its key.
-    pub(super) fn add(&mut self, change: &Rc<Change>) {
+    pub(super) fn add(&mut self, change: &Change<'_>) {
         self.count += 1;
         self.digest = self.digest.wrapping_add(change.digest());
         if let Some(user) = change.user {
@@ -71,13 +73,14 @@ impl KeyIndex {
             ChangeKind::Append => self.appends.push(change),
             ChangeKind::Delete | ChangeKind::Expire => {
                 let priority = self.priorities.hash_one(change.offset);
-                self.deletes.insert(Delete(Rc::clone(change)), change.stamp(), priority);
+                let delete = (change.key.into(), Entry::of(change));
+                self.deletes.insert(delete, change.stamp(), priority);
             }
         }
     }
 
     /// Removes a change, which must be the oldest of its key.
-    pub(super) fn remove(&mut self, change: Rc<Change>) {
+    pub(super) fn remove(&mut self, change: &Change<'_>) {
         self.count -= 1;
         self.digest = self.digest.wrapping_sub(change.digest());
         if let Some(user) = change.user {
@@ -85,11 +88,11 @@ impl KeyIndex {
         }
         match change.kind {
             _ if change.old.is_none() => {}
-            ChangeKind::Put => self.puts.pop(&change),
-            ChangeKind::Append => self.appends.pop(&change),
+            ChangeKind::Put => self.puts.pop(change),
+            ChangeKind::Append => self.appends.pop(change),
             ChangeKind::Delete | ChangeKind::Expire => {
-                let delete = Delete(change);
-                self.deletes.remove(&|other| other.cmp(&delete));
+                let delete = (change.key, change.offset);
+                self.deletes.remove(&|(key, other)| (&**key, other.offset).cmp(&delete));
             }
         }
     }
@@ -101,11 +104,11 @@ impl KeyIndex {
         range: KeyRange<'a>,
         then: Stamp,
         descending: bool,
-    ) -> impl Iterator<Item = &'a Change> {
+    ) -> impl Iterator<Item = (&'a [u8], Entry)> {
         let behind = if descending { Ordering::Greater } else { Ordering::Less };
         // Searches the part of the range that lies beyond the key `done`.
         let beyond = move |done: Option<&'a Key>| {
-            let order = move |Delete(change): &Delete| match &change.key {
+            let order = move |(key, _): &(Key, Entry)| match key {
                 key if done.is_some_and(|done| key.cmp(done) != behind.reverse()) => behind,
                 key if **key < *range.from => Ordering::Less,
                 key if range.contains(key) => Ordering::Equal,
@@ -119,32 +122,32 @@ impl KeyIndex {
             if second.is_some() {
                 return second.take();
             }
-            let Delete(change) = rest.next()?;
-            if rest.peek().is_none_or(|Delete(next)| next.key != change.key) {
-                return Some(&**change);
+            let (key, entry) = rest.next()?;
+            if rest.peek().is_none_or(|(next, _)| next != key) {
+                return Some((&**key, *entry));
             }
             // The key has several deletes. A new search skips them, however many they are.
-            rest = beyond(Some(&change.key));
-            let first = self.next_delete(&change.key, then)?;
-            second = self.next_delete(&change.key, first.stamp());
-            Some(first)
+            rest = beyond(Some(key));
+            let first = self.next_delete(key, then)?;
+            second = self.next_delete(key, first.stamp).map(|second| (&**key, second));
+            Some((&**key, first))
         })
     }
 
-    pub(super) fn next_delete(&self, key: &[u8], then: Stamp) -> Option<&Change> {
-        let order = |Delete(change): &Delete| (*change.key).cmp(key);
-        Some(&self.deletes.select(order, |stamp| then < *stamp, false).next()?.0)
+    pub(super) fn next_delete(&self, key: &[u8], then: Stamp) -> Option<Entry> {
+        let order = |(other, _): &(Key, Entry)| (**other).cmp(key);
+        Some(self.deletes.select(order, |stamp| then < *stamp, false).next()?.1)
     }
 
     /// Returns the first changes after `then` that modified or deleted the key.
-    pub(super) fn next(&self, key: &[u8], then: Stamp) -> NextChanges<'_> {
+    pub(super) fn next(&self, key: &[u8], then: Stamp) -> NextChanges {
         let replacing = earlier(self.puts.next(key, then), self.next_delete(key, then));
         NextChanges { first: earlier(replacing, self.appends.next(key, then)), replacing }
     }
 }
 
-fn earlier<'a>(one: Option<&'a Change>, other: Option<&'a Change>) -> Option<&'a Change> {
-    one.into_iter().chain(other).min_by_key(|change| change.offset)
+fn earlier(one: Option<Entry>, other: Option<Entry>) -> Option<Entry> {
+    one.into_iter().chain(other).min()
 }
 
 impl Versions {
@@ -152,25 +155,25 @@ impl Versions {
         usize::from(self.hasher.hash_one(key).to_le_bytes()[0]) % SHARD_COUNT
     }
 
-    fn push(&mut self, change: &Rc<Change>) {
+    fn push(&mut self, change: &Change<'_>) {
         if self.shards.is_empty() {
             self.shards.resize_with(SHARD_COUNT, HashMap::default);
         }
-        let shard = self.shard(&change.key);
-        if let Some(changes) = self.shards[shard].get_mut(&change.key) {
-            return changes.push_back(Rc::clone(change));
+        let shard = self.shard(change.key);
+        if let Some(changes) = self.shards[shard].get_mut(change.key) {
+            return changes.push_back(Entry::of(change));
         }
-        self.shards[shard].insert(change.key.clone(), [Rc::clone(change)].into());
+        self.shards[shard].insert(change.key.into(), [Entry::of(change)].into());
     }
 
-    fn pop(&mut self, change: &Rc<Change>) {
-        let shard = self.shard(&change.key);
+    fn pop(&mut self, change: &Change<'_>) {
+        let shard = self.shard(change.key);
         let table = &mut self.shards[shard];
-        let changes = table.get_mut(&change.key).expect("every kept change is in the index");
-        let is_oldest = pop_and_shrink(changes).is_some_and(|first| Rc::ptr_eq(&first, change));
+        let changes = table.get_mut(change.key).expect("every kept change is in the index");
+        let is_oldest = pop_and_shrink(changes) == Some(Entry::of(change));
         assert!(is_oldest, "the changes of a key are dropped in their order");
         if changes.is_empty() {
-            table.remove(&change.key);
+            table.remove(change.key);
             // Free the memory of a table that is mostly empty, unless it is tiny.
             if table.capacity() > 4 * table.len() + 8 {
                 table.shrink_to_fit();
@@ -178,28 +181,14 @@ impl Versions {
         }
     }
 
-    fn next(&self, key: &[u8], then: Stamp) -> Option<&Change> {
+    fn next(&self, key: &[u8], then: Stamp) -> Option<Entry> {
         let changes = self.shards.get(self.shard(key))?.get(key)?;
-        Some(changes.get(changes.partition_point(|change| change.stamp() <= then))?)
+        changes.get(changes.partition_point(|change| change.stamp <= then)).copied()
     }
 }
 
-impl Ord for Delete {
-    fn cmp(&self, other: &Delete) -> Ordering {
-        (&self.0.key, self.0.offset).cmp(&(&other.0.key, other.0.offset))
+impl Entry {
+    fn of(change: &Change<'_>) -> Entry {
+        Entry { offset: change.offset, stamp: change.stamp() }
     }
 }
-
-impl PartialOrd for Delete {
-    fn partial_cmp(&self, other: &Delete) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Delete {
-    fn eq(&self, other: &Delete) -> bool {
-        self.0.offset == other.0.offset
-    }
-}
-
-impl Eq for Delete {}

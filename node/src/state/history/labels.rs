@@ -33,14 +33,14 @@ impl History {
         now: Present,
     ) -> bool {
         let first_after = |position| self.after(range, position, 0).next();
-        let latest_ms = |change: &Change| {
+        let latest_ms = |change: &Change<'_>| {
             now.wall_ms.saturating_sub(least_wall_ms(change.time_ms, now.time_ms))
         };
-        let is_ahead = |change: &Change| {
+        let is_ahead = |change: &Change<'_>| {
             latest_ms(change).saturating_add(CLOCK_TOLERANCE_MS) < change.at.wall_ms
         };
         // While the time is disputed or behind the last label, all changes get that label.
-        let is_stuck = |change: &Change| {
+        let is_stuck = |change: &Change<'_>| {
             let label_ms = change.at.wall_ms;
             let before = self.last_where(KeyRange::ALL, |at| at.wall_ms < label_ms);
             let first = self.after(KeyRange::ALL, before.position, 0).next();
@@ -51,11 +51,11 @@ impl History {
                 })
         };
         let may_be_later =
-            |change: &Change| asked_ms.saturating_add(CLOCK_TOLERANCE_MS) < latest_ms(change);
+            |change: &Change<'_>| asked_ms.saturating_add(CLOCK_TOLERANCE_MS) < latest_ms(change);
         let last = first_after(Index(position.0.saturating_sub(1)))
             .filter(|change| change.at.position == position);
-        first_after(position).is_some_and(is_ahead)
-            || last.is_some_and(|last| may_be_later(last) && is_stuck(last))
+        first_after(position).is_some_and(|next| is_ahead(&next))
+            || last.is_some_and(|last| may_be_later(&last) && is_stuck(&last))
     }
 }
 

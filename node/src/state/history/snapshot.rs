@@ -1,5 +1,5 @@
-//! Writes the key history to a snapshot, and restores it. Changes are never modified, so a snapshot
-//! shares them with the live history.
+//! Writes the key history to a snapshot, and restores it. A snapshot shares the blocks of changes
+//! with the live history, which copies one before it modifies it.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -12,10 +12,10 @@ use wire::snapshot::{
 
 use super::History;
 use super::branch::Branch;
-use super::change::{Change, TimeLeft};
+use super::change::Change;
 use super::clock_record::ClockRecord;
 use super::queue::Queue;
-use crate::state::map::slot::Slot;
+use crate::state::map::slot::{Slot, Value};
 
 /// Encodes a frozen copy of the history in slices. The fields hold the remaining parts in the order
 /// in which they are written.
@@ -84,11 +84,13 @@ impl HistoryEncoder {
                 return false;
             } else if let Some((number, name)) = self.users.pop_front() {
                 SavedUserName { number, name: &name }.encode(out);
-            } else if let Some(change) = self.current.pop() {
-                self.is_corrupt |= !change.is_intact();
-                self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
-                let extras = ChangeExtras { user: change.user, left_ms: change.left.ms() };
-                to_saved(&change).encode(extras, out);
+            } else if self.current.bytes() > 0 {
+                self.current.pop(|change| {
+                    self.is_corrupt |= !change.is_intact();
+                    self.changes_digest = self.changes_digest.wrapping_sub(change.digest());
+                    let extras = ChangeExtras { user: change.user, left_ms: change.left_ms };
+                    to_saved(change).encode(extras, out);
+                });
             } else if let Some((depth, branch)) = self.branches.pop() {
                 let Branch { prefix, is_key, lost, changes, children, .. } =
                     Rc::unwrap_or_clone(branch);
@@ -105,8 +107,8 @@ impl HistoryEncoder {
     }
 }
 
-fn to_saved(change: &Change) -> SavedChange<'_> {
-    let Change { offset, at, time_ms, kind, ref key, kept_len, .. } = *change;
+fn to_saved<'a>(change: &Change<'a>) -> SavedChange<'a> {
+    let Change { offset, at, time_ms, kind, key, kept_len, .. } = *change;
     let old = change.old().map(|Slot { value, checksum, version, modified, generation, lease }| {
         SavedOldValue { value, checksum, version, modified, generation, lease }
     });
@@ -151,17 +153,15 @@ impl History {
         let SavedChange { offset, at, time_ms, kind, kept_len, key, old } = *saved;
         let old =
             old.map(|SavedOldValue { value, checksum, version, modified, generation, lease }| {
-                Slot { value: value.into(), checksum, version, modified, generation, lease }
+                Slot { value: Value::Plain(value), checksum, version, modified, generation, lease }
             });
-        let key = key.into();
-        let left = TimeLeft::new(left_ms);
-        let change = Rc::new(Change { offset, at, time_ms, kind, key, kept_len, old, left, user });
+        let change = Change { offset, at, time_ms, kind, key, kept_len, old, left_ms, user };
         let is_valid = self.is_replicated() && change.is_intact();
         self.index.add(&change);
         if offset <= self.retention.older_offset {
-            self.older.add(change, u64::MAX);
+            self.older.add(&change, u64::MAX);
         } else {
-            self.recent.push(change);
+            self.recent.push(&change);
         }
         is_valid
     }

@@ -1,6 +1,7 @@
 //! Tests of the key history, which apply log entries to a state. The simulator compares random
 //! reads and transactions with a model.
 
+mod packing; // blocks, memory and work
 mod users; // who has made a change
 
 use raft::{EntryHeader, EntryKind, Term};
@@ -445,7 +446,7 @@ fn trimming_a_deep_prefix_tree_drops_many_changes_in_each_descent() {
     for (len, byte) in (0..50).cartesian_product(1..=255) {
         let key = [vec![0; len], vec![byte]].concat();
         let at = Moment::default();
-        tree.add(Rc::new(Change::new(0, at, 0, ChangeKind::Put, &key, None)), 0);
+        tree.add(&Change::new(0, at, 0, ChangeKind::Put, &key, None), 0);
     }
     let mut counts = [0; 2];
     tree.clone().drop_busiest(0, 0, &mut |_| counts[0] += 1);

@@ -18,7 +18,7 @@ use crate::work::STEP_WORK;
 const RECORD_STEPS: usize = 16;
 
 /// The cost of each change that a read examines in the history, in the steps by which `Allowance`
-/// limits the read's work. It is above 1 since changes are scattered in memory.
+/// limits the read's work. It is above 1 since a change must be unpacked.
 const CHANGE_STEPS: usize = 2;
 
 /// The bytes of an examined key or value that cost one more of the steps by which `Allowance`
@@ -88,7 +88,7 @@ impl Keyspace {
             && !(self.history.after(range, position, 0))
                 .take_while(|change| change.at.position <= compacted)
                 .inspect(|_| self.work.add(CHANGE_STEPS * STEP_WORK))
-                .any(|change| range.contains(&change.key));
+                .any(|change| range.contains(change.key));
         Ok(if is_same { compacted } else { position })
     }
 
@@ -121,7 +121,7 @@ impl Keyspace {
         let later = self.history.after(range, since, 0);
         for (count, change) in later.take_while(|change| change.at.position <= until).enumerate() {
             self.work.add(CHANGE_STEPS * STEP_WORK);
-            if range.contains(&change.key) {
+            if range.contains(change.key) {
                 return false;
             }
             if count == FEW_CHANGES {
@@ -138,7 +138,7 @@ impl Keyspace {
         for record in &mut page.records {
             let Some(lease) = record.lease else { continue };
             record.remaining_ms = match self.history.next_change(&record.key, then) {
-                Some(change) => change.left.ms(),
+                Some(change) => change.left_ms,
                 None => Some(self.leases.of_key(lease, now_ms).remaining_ms),
             };
         }
@@ -225,7 +225,7 @@ impl Keyspace {
         let deletes = self.history.deletes(range, earliest, descending);
         let deleted = deletes.filter_map(|change| {
             Some(KeyGeneration {
-                key: &change.key,
+                key: change.key,
                 slot: change.old()?,
                 deleted: Some(change.stamp()),
             })
@@ -240,11 +240,11 @@ impl Keyspace {
     }
 
     /// Returns the record that the key had right after `change`, or `None` if it was deleted.
-    fn after(&self, change: &Change) -> Option<Slot<&[u8]>> {
+    fn after(&self, change: &Change<'_>) -> Option<Slot<&[u8]>> {
         if change.is_delete() {
             return None;
         }
-        self.history.undo(&change.key, self.map.get(&change.key), change.stamp())
+        self.history.undo(change.key, self.map.get(change.key), change.stamp())
     }
 
     /// Returns the changes after `since`, of which some may lie outside `range`. Returns `None` if
@@ -253,7 +253,7 @@ impl Keyspace {
         &'a self,
         range: KeyRange<'a>,
         since: Index,
-    ) -> Option<impl Iterator<Item = &'a Change>> {
+    ) -> Option<impl Iterator<Item = Change<'a>>> {
         let are_few = self.history.start() <= since && !self.history.is_far_back(since);
         are_few.then(|| self.history.after(range, since, 0))
     }
@@ -284,7 +284,7 @@ impl Keyspace {
     /// Returns the changes of `range` after `since` by looking them up key by key, or `None` if
     /// that would take too many steps. So the many watches that one large delete wakes do not each
     /// scan all of it.
-    fn changes_by_key<'a>(&'a self, range: KeyRange<'a>, since: Index) -> Option<Vec<&'a Change>> {
+    fn changes_by_key<'a>(&'a self, range: KeyRange<'a>, since: Index) -> Option<Vec<Change<'a>>> {
         let mut steps = (0..FEW_CHANGES).inspect(|_| self.work.add(RECORD_STEPS * STEP_WORK));
         let mut changes = Vec::new();
         let descending = false;
@@ -294,7 +294,7 @@ impl Keyspace {
             while let Some(then) = found_until {
                 steps.next()?;
                 let next = self.history.next_change(key, then);
-                let record = next.map_or_else(|| self.map.get(key), Change::old);
+                let record = next.map_or_else(|| self.map.get(key), |next| next.old());
                 let created = record.map(|record| record.generation.created);
                 // Creations are not indexed, so search the changes of the creating entry.
                 if let Some(created) = created.filter(|created| then < Stamp::after(*created)) {
@@ -305,7 +305,7 @@ impl Keyspace {
                     changes.push(creation);
                 }
                 changes.extend(next);
-                found_until = next.map(Change::stamp);
+                found_until = next.map(|next| next.stamp());
             }
         }
         changes.sort_unstable_by_key(|change| change.offset);
@@ -319,14 +319,14 @@ impl Keyspace {
         let mut sum = 0;
         for change in changes {
             self.work.add(CHANGE_STEPS * STEP_WORK);
-            if range.contains(&change.key) {
-                sum += self.records_len(change);
+            if range.contains(change.key) {
+                sum += self.records_len(&change);
             }
         }
         Some(sum)
     }
 
-    fn records_len(&self, change: &Change) -> usize {
+    fn records_len(&self, change: &Change<'_>) -> usize {
         let slots = change.old().into_iter().chain(self.after(change));
         let lens = slots.map(|slot| KeyRecord::OVERHEAD + change.key.len() + slot.value.len());
         lens.chain(self.history.user_of(change).map(str::len)).sum()
@@ -363,15 +363,15 @@ impl Keyspace {
         let revision = self.history.revision().min(now.position);
         let mut page =
             EventsPage { position: now.position, revision, oldest, ..EventsPage::default() };
-        let mut last = None::<&Change>;
+        let mut last = None::<Change<'_>>;
         let mut len = 0;
         let number = user.and_then(|name| self.history.user_number(name));
         let is_by_user =
-            |change: &Change| user.is_none() || number.is_some() && change.user == number;
+            |change: &Change<'_>| user.is_none() || number.is_some() && change.user == number;
         for change in changes {
-            let is_wanted = is_by_user(change) && range.contains(&change.key);
+            let is_wanted = is_by_user(&change) && range.contains(change.key);
             let is_too_long = read.bytes_max.filter(|_| is_wanted).is_some_and(|bytes_max| {
-                len += self.records_len(change);
+                len += self.records_len(&change);
                 len > bytes_max as usize
             });
             let last = last.replace(change);
@@ -383,7 +383,7 @@ impl Keyspace {
             }
             allowance.spend(CHANGE_STEPS + change.key.len() / BYTES_PER_STEP, 0);
             if is_wanted {
-                let event = self.event(change, read, now.wall_ms);
+                let event = self.event(&change, read, now.wall_ms);
                 allowance.spend(RECORD_STEPS, event.encoded_len());
                 page.events.push(event);
             }
@@ -391,8 +391,8 @@ impl Keyspace {
         Ok(page)
     }
 
-    fn event(&self, change: &Change, read: &EventsRead, now_ms: u64) -> KeyEvent {
-        let Change { at, kind, ref key, kept_len, .. } = *change;
+    fn event(&self, change: &Change<'_>, read: &EventsRead, now_ms: u64) -> KeyEvent {
+        let Change { at, kind, key, kept_len, .. } = *change;
         let after = self.after(change);
         let before = match after.filter(|_| kind == ChangeKind::Append) {
             Some(after) => change.old().map(|old| old.with(&after.value[..kept_len as usize])),

@@ -14,10 +14,13 @@
 //! |      8 | writes                                          |
 //! | 0 or 8 | lease                                           |
 //! |        | key, then value                                 |
+//!
+//! A value above `PACKED_LEN_MAX` is not in its record, and its key has a leaf to itself.
 
 use std::hash::BuildHasher;
 use std::num::NonZeroU64;
 use std::ops::Range;
+use std::rc::Rc;
 
 use byteorder::{ByteOrder, LE};
 use foldhash::fast::FixedState;
@@ -25,11 +28,11 @@ use raft::Index;
 use wire::LeaseId;
 use wire::snapshot::Generation;
 
-use crate::state::map::slot::{NewValue, Slot};
+use crate::state::map::slot::{NewValue, PACKED_LEN_MAX, Slot, Value};
 
 /// The maximum total length of a leaf's records, unless it has only one. An insert moves half of
 /// these bytes on average.
-pub(crate) const LEAF_LEN_MAX: usize = 8 << 10;
+pub(crate) const LEAF_LEN_MAX: usize = PACKED_LEN_MAX;
 const _: () = assert!(LEAF_LEN_MAX < 1 << 16, "offsets have 16 bits");
 
 const CHECKSUM_OFFSET: usize = size_of::<u32>();
@@ -44,6 +47,8 @@ const LEASED_KEY_OFFSET: usize = LEASE_OFFSET + size_of::<u64>();
 pub(crate) struct Leaf {
     places: Vec<Place>,
     records: Vec<u8>,
+    /// The value of the leaf's only record, if it is too long to be packed.
+    long_value: Option<Rc<Vec<u8>>>,
 }
 
 /// The byte offset of a record within its leaf, with a hash of its key.
@@ -82,11 +87,17 @@ impl Leaf {
         self.key_at(self.places[number])
     }
 
+    #[inline]
     pub(crate) fn slot(&self, number: usize) -> Slot<&[u8]> {
+        self.shareable_slot(number).plain()
+    }
+
+    #[inline]
+    pub(crate) fn shareable_slot(&self, number: usize) -> Slot<Value<'_>> {
         let record = &self.records[self.range(Ok(number))];
         let key = key_range(record);
         Slot {
-            value: &record[key.end..],
+            value: self.long_value.as_ref().map_or(Value::Plain(&record[key.end..]), Value::Shared),
             checksum: LE::read_u32(&record[CHECKSUM_OFFSET..]),
             version: LE::read_u64(&record[VERSION_OFFSET..]),
             modified: Index(LE::read_u64(&record[MODIFIED_OFFSET..])),
@@ -112,11 +123,15 @@ impl Leaf {
     ) -> bool {
         let old = self.range(search);
         let key_offset = key_offset(slot.lease.is_some());
-        let len = key_offset + key.len() + slot.value.len();
+        let head_len = key_offset + key.len();
         let others_len = self.records.len() - old.len();
-        if others_len > 0 && others_len + len > LEAF_LEN_MAX {
+        if !self.has_room(others_len, head_len + slot.value.len()) {
             return false;
         }
+        let is_long = slot.value.len() > PACKED_LEN_MAX;
+        self.long_value = is_long.then(|| self.take_long_value(search, slot.value));
+        let packed = if is_long { NewValue { kept_len: 0, added: &[] } } else { slot.value };
+        let len = head_len + packed.len();
         let (Ok(number) | Err(number)) = search;
         if search.is_err() {
             self.places
@@ -125,13 +140,31 @@ impl Leaf {
         self.resize(number, len);
         let record = &mut self.records[old.start..][..len];
         assert!(
-            slot.value.kept_len == 0 || key_range(record).start == key_offset,
+            packed.kept_len == 0 || key_range(record).start == key_offset,
             "an append keeps the lease"
         );
         record[..key_offset].copy_from_slice(&header(key, slot)[..key_offset]);
         record[key_offset..][..key.len()].copy_from_slice(key);
-        record[len - slot.value.added.len()..].copy_from_slice(slot.value.added);
+        record[len - packed.added.len()..].copy_from_slice(packed.added);
         true
+    }
+
+    /// Returns whether a record of `len` bytes fits beside others of `others_len` bytes.
+    #[inline(always)]
+    fn has_room(&self, others_len: usize, len: usize) -> bool {
+        others_len == 0 || self.long_value.is_none() && others_len + len <= LEAF_LEN_MAX
+    }
+
+    /// Returns the long value that a write makes. An append to a long value reuses its memory.
+    fn take_long_value(&mut self, search: Search, new: NewValue<'_>) -> Rc<Vec<u8>> {
+        let Some(mut long) = self.long_value.take_if(|_| new.kept_len > 0) else {
+            let old = search.map_or(&[][..], |number| self.slot(number).value);
+            return Rc::new([&old[..new.kept_len], new.added].concat());
+        };
+        let bytes = Rc::make_mut(&mut long);
+        reserve_total(bytes, new.len());
+        bytes.extend_from_slice(new.added);
+        long
     }
 
     /// Adds a record after all others. Returns false, and changes nothing, if the leaf would be too
@@ -140,15 +173,18 @@ impl Leaf {
     pub(crate) fn try_push(&mut self, key: &[u8], slot: &Slot<&[u8]>) -> bool {
         let offset = self.records.len();
         let key_offset = key_offset(slot.lease.is_some());
-        let total = offset + key_offset + key.len() + slot.value.len();
-        if offset > 0 && total > LEAF_LEN_MAX {
+        let head_len = key_offset + key.len();
+        if !self.has_room(offset, head_len + slot.value.len()) {
             return false;
         }
-        self.reserve_total(total);
+        let value = Value::Plain(slot.value);
+        self.long_value = value.is_long().then(|| value.to_shared());
+        let packed = if value.is_long() { &[] } else { slot.value };
+        reserve_total(&mut self.records, offset + head_len + packed.len());
         self.places.push(Place { key_hash: key_hash(key), offset: to_u16(offset) });
         self.records.extend_from_slice(&header(key, slot)[..key_offset]);
         self.records.extend_from_slice(key);
-        self.records.extend_from_slice(slot.value);
+        self.records.extend_from_slice(packed);
         true
     }
 
@@ -158,10 +194,12 @@ impl Leaf {
         self.shrink_to_fit();
         // a single record gets its exact length when it is added
         let len = if self.count() > 1 { self.records.len() } else { 0 };
-        Leaf { places: Vec::with_capacity(self.count()), records: Vec::with_capacity(len) }
+        let places = Vec::with_capacity(self.count());
+        Leaf { places, records: Vec::with_capacity(len), long_value: None }
     }
 
     pub(crate) fn remove(&mut self, number: usize) {
+        self.long_value = None;
         self.resize(number, 0);
         self.places.remove(number);
         self.places.shrink_to(2 * self.count());
@@ -173,8 +211,8 @@ impl Leaf {
             return std::mem::take(self); // its only value may be long
         }
         let offset = self.offset(number);
-        let mut right =
-            Leaf { places: self.places.split_off(number), records: self.records.split_off(offset) };
+        let places = self.places.split_off(number);
+        let mut right = Leaf { places, records: self.records.split_off(offset), long_value: None };
         for place in &mut right.places {
             place.offset -= to_u16(offset);
         }
@@ -189,7 +227,8 @@ impl Leaf {
 
     #[cfg(test)]
     pub(crate) fn allocated_len(&self) -> usize {
-        self.records.capacity() + self.places.capacity() * size_of::<Place>()
+        let long_len = self.long_value.as_ref().map_or(0, |long| long.capacity());
+        self.records.capacity() + self.places.capacity() * size_of::<Place>() + long_len
     }
 
     /// Changes the length of a record at its end, and moves the later ones.
@@ -200,7 +239,7 @@ impl Leaf {
             return;
         }
         let total = old_total - old.len() + len;
-        self.reserve_total(total);
+        reserve_total(&mut self.records, total);
         self.records.resize(total.max(old_total), 0);
         self.records.copy_within(old.end..old_total, old.start + len);
         self.records.truncate(total);
@@ -211,15 +250,6 @@ impl Leaf {
         }
         for place in &mut self.places[number + 1..] {
             place.offset = to_u16(usize::from(place.offset) + len - old.len());
-        }
-    }
-
-    /// Reserves capacity for `total` bytes of records, growing by at least an eighth. The usual
-    /// doubling would leave much of the memory unused.
-    #[inline(always)]
-    fn reserve_total(&mut self, total: usize) {
-        if self.records.capacity() < total {
-            self.records.reserve_exact((total - self.records.len()).max(self.records.len() / 8));
         }
     }
 
@@ -237,6 +267,15 @@ impl Leaf {
     fn key_at(&self, place: Place) -> &[u8] {
         let record = &self.records[place.offset.into()..];
         &record[key_range(record)]
+    }
+}
+
+/// Reserves capacity for `total` bytes, growing by at least an eighth. The usual doubling would
+/// leave much of the memory unused.
+#[inline(always)]
+fn reserve_total(bytes: &mut Vec<u8>, total: usize) {
+    if bytes.capacity() < total {
+        bytes.reserve_exact((total - bytes.len()).max(bytes.len() / 8));
     }
 }
 

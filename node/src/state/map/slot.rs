@@ -1,13 +1,16 @@
 //! The value and metadata that the state holds for each key.
 
+use std::ops::Deref;
+use std::rc::Rc;
+
 use raft::Index;
 use wire::snapshot::Generation;
 use wire::{KeyRecord, LeaseId};
 
 use crate::state::hash::mix;
 
-/// The value of a key with its metadata. `V` is `&[u8]` for a read, `NewValue` for a write, and an
-/// owned type when a view or the history keeps the slot.
+/// The value of a key with its metadata. `V` is `&[u8]` for a read, `NewValue` for a write, `Value`
+/// for the history, and `Vec<u8>` when a view keeps the slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Slot<V> {
     pub(crate) value: V,
@@ -17,6 +20,49 @@ pub(crate) struct Slot<V> {
     pub(crate) modified: Index,
     pub(crate) generation: Generation,
     pub(crate) lease: Option<LeaseId>,
+}
+
+/// The maximum length of a value that is packed together with others. A longer one has an
+/// allocation of its own, which the history takes over from the map.
+pub(crate) const PACKED_LEN_MAX: usize = 8 << 10;
+
+/// A borrowed value, which can be kept without a copy if it is long.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Value<'a> {
+    Plain(&'a [u8]),
+    Shared(&'a Rc<Vec<u8>>),
+}
+
+impl<'a> Value<'a> {
+    #[inline]
+    pub(crate) fn bytes(self) -> &'a [u8] {
+        match self {
+            Value::Plain(bytes) => bytes,
+            Value::Shared(bytes) => bytes,
+        }
+    }
+
+    /// Returns whether the value is too long to be packed.
+    #[inline]
+    pub(crate) fn is_long(self) -> bool {
+        self.len() > PACKED_LEN_MAX
+    }
+
+    /// Returns the value in an allocation of its own. It is copied only if it has none yet.
+    pub(crate) fn to_shared(self) -> Rc<Vec<u8>> {
+        match self {
+            Value::Plain(bytes) => Rc::new(bytes.to_vec()),
+            Value::Shared(bytes) => Rc::clone(bytes),
+        }
+    }
+}
+
+impl Deref for Value<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.bytes()
+    }
 }
 
 /// A value to be written: the first `kept_len` bytes of the old value, followed by `added`.
@@ -85,6 +131,13 @@ impl<V> Slot<V> {
             generation: self.generation,
             lease: self.lease,
         }
+    }
+}
+
+impl<'a> Slot<Value<'a>> {
+    #[inline]
+    pub(crate) fn plain(self) -> Slot<&'a [u8]> {
+        self.with(self.value.bytes())
     }
 }
 

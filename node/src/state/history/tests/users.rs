@@ -44,7 +44,7 @@ fn every_kind_of_write_names_its_user_also_after_a_snapshot() {
     let modified = created;
     let import = ImportOp::Key { key: b"i", value: b"", created, modified, writes: 1, lease: None };
     log.write_as("importer", Op::Import(import));
-    assert_eq!(log.history().user_of(log.history().last_change().unwrap()), Some("importer"));
+    assert_eq!(log.history().user_of(&log.history().last_change().unwrap()), Some("importer"));
     log.write_as("ann", Op::put(b"a", b""));
     log.put("b", "");
     let author = Author { user: "bob", host: "" };
@@ -145,9 +145,4 @@ fn a_search_for_the_changes_of_one_user_ends_each_page_within_its_allowance() {
         }
         assert_eq!(found, expected);
     }
-}
-
-#[test]
-fn the_user_of_a_change_fits_into_what_would_be_padding() {
-    assert_eq!(size_of::<Change>(), 136);
 }
