@@ -157,7 +157,13 @@ impl Judge<'_> {
         let Some(events) = replay.last_changes(&read) else { return };
         self.counts.changes += events.len() as u64;
         let page = EventsPage { position, events, ..EventsPage::default() };
-        watches::check_page(&format_args!("a replay at {position}"), &read, &page, self.ledger);
+        watches::check_page(
+            &format_args!("a replay at {position}"),
+            &read,
+            None,
+            &page,
+            self.ledger,
+        );
     }
 
     fn check_keys(&self, state: &State, name: &str) {

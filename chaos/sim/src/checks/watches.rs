@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use clerk::internal::Request;
 use clerk::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord};
 use raft::Index;
 use wire::Query;
@@ -19,15 +18,17 @@ type Known = (Index, Option<KeyRecord>, Option<KeyRecord>);
 
 /// Checks that a page of a watch has every change up to its position, once and in log order.
 pub(crate) fn check(call: &Call, page: &EventsPage, ledger: &Ledger) {
-    let Request::Read(Query::Events(read)) = &call.request else { panic!("events for {call}") };
-    check_page(call, read, page, ledger);
+    let asked = call.request.query().and_then(Query::as_events);
+    let Some((read, by)) = asked else { panic!("events for {call}") };
+    check_page(call, read, by, page, ledger);
 }
 
 /// Checks the page of key changes that answers `read` against the changes in the ledger. `call`
-/// describes the request in failure messages.
+/// describes the request in failure messages, and `by` is the user whose changes it asks for.
 pub(crate) fn check_page(
     call: &dyn Display,
     read: &EventsRead,
+    by: Option<&str>,
     page: &EventsPage,
     ledger: &Ledger,
 ) {
@@ -48,8 +49,15 @@ pub(crate) fn check_page(
     // By key, because a transaction has no order among its writes.
     let keys = ledger.keys().filter(|key| is_within(key, &read.from, read.to.as_deref()));
     let mut known: BTreeMap<_, _> = keys.map(Vec::as_slice).map(changes_of).collect();
+    // The ledger does not say whether a leased key was deleted or has expired, so a change is
+    // required only if it is the user's either way.
+    let is_required = |(at, before, after): &Known| {
+        let lease = before.as_ref().and_then(|before| before.lease).filter(|_| after.is_none());
+        by.is_none() || [None, lease].iter().all(|ended| ledger.user_of_change(*at, *ended) == by)
+    };
     for event in &page.events {
-        let next = known.get_mut(event.key()).and_then(Iterator::next);
+        let is_next = |known: &Known| known.0 == event.position || is_required(known);
+        let next = known.get_mut(event.key()).and_then(|changes| changes.find(is_next));
         must!(
             next.clone().is_some_and(|next| shows(event, next, read)),
             "a watch must return every change once",
@@ -59,12 +67,13 @@ pub(crate) fn check_page(
         let ended = lease.filter(|_| event.kind == ChangeKind::Expire);
         let user = ledger.user_of_change(event.position, ended);
         must!(
-            event.user.as_deref() == user,
+            event.user.as_deref() == user && (by.is_none() || user == by),
             "a change must name its user",
             "{call}: {event:?} is by {user:?}"
         );
     }
-    let missing = known.into_values().flatten().find(|(at, ..)| *at <= page.position);
+    let missing =
+        known.into_values().flatten().filter(is_required).find(|(at, ..)| *at <= page.position);
     must!(
         missing.is_none(),
         "a watch must return every change once",

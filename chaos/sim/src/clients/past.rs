@@ -58,7 +58,7 @@ pub(crate) fn draw(range: Range, last: Dated, may_be_denied: bool, rng: &mut Rng
         6..10 => {
             let since = (rng.u32(..4) > 0).then_some(Index(position));
             let wait_ms = rng.bool().then_some(1_000);
-            Request::Read(Query::Events(EventsRead {
+            let read = EventsRead {
                 from,
                 to,
                 since,
@@ -68,7 +68,9 @@ pub(crate) fn draw(range: Range, last: Dated, may_be_denied: bool, rng: &mut Rng
                 brief: rng.u32(..4) == 0,
                 wait_ms,
                 bytes_max: (rng.u32(..4) == 0).then(|| rng.u32(..2_000)),
-            }))
+            };
+            let user = position.is_multiple_of(4).then(|| super::hostile::OTHERS.to_owned());
+            Request::Read(Query::events(read, user))
         }
         _ => {
             let age_ms = rng.u64(..2_000);
