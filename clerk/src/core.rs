@@ -17,8 +17,9 @@
 //! comes last until it is heard again.
 //!
 //! No server is tried twice before all others were tried once: that is a sweep. There is a short
-//! pause between sweeps. Followers forward writes, so a write waits only briefly for a connection
-//! to the leader, and not at all if the last one has failed.
+//! pause between sweeps. A request waits only briefly for a new connection before it dials the next
+//! server as well. Followers forward writes, so a write does not wait for a connection to the
+//! leader if the last one has failed, or if it may be the client's only write.
 //!
 //! **Timeouts.** After twice the recent latency of a server, a request goes on to the next one. The
 //! connection stays open, since the greeting or reply may still come: that is how a client that has

@@ -8,18 +8,22 @@ use super::{Core, RequestNumber, Timeouts};
 use crate::reason::Reason;
 use crate::request::Request;
 
-/// How long a write waits for a new connection to the leader although another node is connected.
-pub(super) const LEADER_WAIT_US: u64 = 25_000;
-
 impl Core {
     /// Chooses a server for a request, and sends the request or dials the server.
     pub(super) fn place(&mut self, number: RequestNumber) {
+        let is_alone = self.requests.len() == 1;
         let Some(pending) = self.requests.get_mut(&number) else { return };
-        let Some(id) = choose(pending, &self.servers, self.now_us, &self.timeouts) else {
+        let is_only_write =
+            is_alone && matches!(pending.request, Request::Write(_)) && !self.servers.has_written();
+        let Some(id) = choose(pending, is_only_write, &self.servers, self.now_us, &self.timeouts)
+        else {
             return self.end_sweep(number);
         };
         let is_bound = pending.request.is_bound();
         let is_status = matches!(pending.request, Request::Status { .. });
+        // The servers that are electing a leader must be asked again soon.
+        let must_hurry = self.servers.get(id).is_slow(self.now_us)
+            && pending.reasons.values().any(|why| *why == Reason::NotLeader { leader: None });
         if let Some(attempt) = pending.attempt_at(id) {
             // It has this request already. If it is alive, another copy does not help; if it has
             // fallen silent, the connection may be dead.
@@ -75,10 +79,14 @@ impl Core {
                     self.choosing.insert(number);
                     return;
                 }
+                if must_hurry {
+                    self.with_request(number, |pending| pending.tried.insert(id));
+                    self.choosing.insert(number);
+                    return;
+                }
             }
         }
-        let until_us = Some(self.servers.get(id).dialled_us + LEADER_WAIT_US)
-            .filter(|until_us| self.now_us < *until_us && self.servers.leader == Some(id));
+        let until_us = self.servers.get(id).slow_at_us().filter(|at_us| self.now_us < *at_us);
         self.with_request(number, |pending| {
             pending.phase = Phase::Joining(id);
             pending.joining_until_us = until_us.unwrap_or(u64::MAX);
@@ -104,9 +112,10 @@ pub(super) fn behind_other_writes(
 }
 
 /// Returns the next server for a request, or `None` if all were tried in the current pass over the
-/// servers.
+/// servers. `is_only_write` says that it is the client's first write, and its only request.
 fn choose(
     pending: &PendingRequest,
+    is_only_write: bool,
     servers: &Servers,
     now_us: u64,
     timeouts: &Timeouts,
@@ -127,18 +136,18 @@ fn choose(
         request if request.prefers_leader() => servers.leader,
         _ => None,
     };
-    // Followers forward writes, so wait for the leader only if that is quick or necessary.
+    let is_slow = |id: ServerId| servers.get(id).is_slow(now_us);
+    // Followers forward writes, so wait for the leader only if that is necessary, or if it is quick
+    // and more writes are likely. A new connection takes two round trips, and forwarding one.
     let is_worth_waiting = |leader: ServerId| {
-        let leader = servers.get(leader);
         let is_redirected = pending
             .reasons
             .values()
             .any(|reason| matches!(reason, Reason::NotLeader { leader: Some(_) }));
-        let is_slow =
-            leader.link.awaited().is_some() && leader.dialled_us + LEADER_WAIT_US <= now_us;
         let has_other =
             servers.ids().any(|id| open(&id) && !is_avoided(id) && servers.get(id).link.is_ready());
-        is_redirected || leader.failed.is_none() && !(is_slow && has_other)
+        let is_detour = has_other && (is_only_write || is_slow(leader));
+        is_redirected || servers.get(leader).failed.is_none() && !is_detour
     };
     if let Some(preferred) = preferred.filter(|id| open(id) && !servers.get(*id).is_silent())
         && (servers.get(preferred).link.is_ready()
@@ -154,7 +163,7 @@ fn choose(
             .as_ref()
             .is_some_and(|Failure { at_us, .. }| now_us < at_us + timeouts.avoid_us);
         let is_untried = !server.is_given && server.node.is_none();
-        (server.is_silent(), !server.link.is_ready(), is_untried, failed_lately, id)
+        (server.is_silent(), !server.link.is_ready(), is_slow(id), is_untried, failed_lately, id)
     };
     let all_avoided = servers.candidates().all(is_avoided);
     servers

@@ -131,7 +131,7 @@ impl Core {
     }
 
     /// Handles a server's greeting: marks the connection as ready, and wakes the requests that wait
-    /// for it.
+    /// for one.
     fn welcomed(&mut self, connection: ConnectionId, id: ServerId, welcome: Welcome) {
         self.greeting_count += 1;
         self.measure_connection(id);
@@ -168,9 +168,8 @@ impl Core {
             self.take_welcome(id);
         }
         for (number, pending) in &mut self.requests {
-            // Any greeting may decide the cluster.
-            if matches!(pending.phase, Phase::Joining(at) if at == id || self.cluster_id.is_none())
-            {
+            // A request may have dialled several servers, and any greeting may decide the cluster.
+            if matches!(pending.phase, Phase::Joining(_)) {
                 pending.phase = Phase::Choosing;
                 self.choosing.insert(*number);
             }

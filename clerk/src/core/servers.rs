@@ -19,6 +19,9 @@ const UNLISTED_MAX: u32 = 30;
 /// The number of reply timeouts after which a silent connection to a node is closed. A new one
 /// would reach the same node, which would have to read all requests again.
 const SILENT_TIMEOUTS_MAX: u64 = 8;
+/// How long a request waits for one new connection alone. Then it also dials the next server, and
+/// takes the first that greets it.
+pub(super) const CONNECT_ALONE_US: u64 = 25_000;
 
 /// The index of a server in the client's list, which has the endpoints first and then the other
 /// members.
@@ -88,6 +91,15 @@ pub(super) struct ConnectDeadlines {
 impl Server {
     pub(super) fn is_silent(&self) -> bool {
         self.avoided_until_us.is_some()
+    }
+
+    /// Returns the time from which the pending connection counts as slow, if there is one.
+    pub(super) fn slow_at_us(&self) -> Option<u64> {
+        self.link.awaited().map(|_| self.dialled_us + CONNECT_ALONE_US)
+    }
+
+    pub(super) fn is_slow(&self, now_us: u64) -> bool {
+        self.slow_at_us().is_some_and(|at_us| at_us <= now_us)
     }
 }
 
@@ -228,6 +240,11 @@ impl Servers {
                 .members
                 .iter()
                 .all(|member| self.ids().any(|id| self.get(id).node == Some(*member) && holds(id)))
+    }
+
+    /// Returns whether any server has completed a write of this client.
+    pub(super) fn has_written(&self) -> bool {
+        self.list.iter().any(|server| server.wrote_us.is_some())
     }
 
     /// Returns the number of members, or of addresses until the members are known.

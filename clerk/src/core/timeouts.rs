@@ -11,8 +11,8 @@ pub(super) const DOUBLINGS_MAX: u32 = 16;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub struct Timeouts {
-    /// How long a request waits for a connection, and again for its greeting, before it tries
-    /// another server.
+    /// How long a request waits for a connection, and again for its greeting, before it counts
+    /// the server as silent. It dials the other servers meanwhile.
     pub connect_us: u64,
     /// How long a request waits for a reply before it tries another server.
     pub reply_us: u64,

@@ -12,14 +12,41 @@ fn nothing_is_dialled_before_the_first_request() {
 }
 
 #[test]
-fn a_write_goes_straight_to_the_leader_named_in_the_greeting() {
+fn several_writes_go_straight_to_the_leader_named_in_the_greeting() {
     let mut script = Script::new(&["n1:1"]);
-    script.submit(put("k"));
+    script.submit(put("a"));
+    script.submit(put("b"));
     script.welcome("n1:1", Some(3));
-    assert!(script.asked.is_empty(), "n1 would only forward it");
+    assert!(script.asked.is_empty(), "n1 would only forward them");
     assert_eq!(script.dialled(), ["n3:1"]);
     script.welcome("n3:1", Some(3));
+    assert_eq!(Vec::from_iter(script.asked.iter().map(|seen| &seen.address)), ["n3:1"; 2]);
+}
+
+#[test]
+fn a_lone_first_write_is_sent_to_the_follower_that_has_greeted_and_the_next_to_the_leader() {
+    let mut script = Script::new(&["n1:1"]);
+    script.submit(put("a"));
+    script.welcome("n1:1", Some(3));
+    let seen = script.take();
+    assert_eq!((seen.address.as_str(), script.dialled()), ("n1:1", vec![]));
+    script.reply(&seen, &written(11));
+    script.submit(put("b"));
+    script.welcome("n3:1", Some(3));
     assert_eq!(script.take().address, "n3:1");
+}
+
+#[test]
+fn a_request_takes_the_first_of_the_endpoints_that_greets_it() {
+    for (request, first) in [(put("k"), "n2:1"), (get("k"), "n2:1"), (put("k"), "n1:1")] {
+        let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
+        script.submit(request);
+        let n1 = script.accept("n1:1"); // a stopped process also accepts connections
+        script.pass(25 * MS);
+        let n2 = script.accept("n2:1");
+        script.greet(if first == "n1:1" { n1 } else { n2 }, Some(3), 10);
+        assert_eq!((script.take().address.as_str(), script.dialled()), (first, vec![]));
+    }
 }
 
 #[test]
@@ -62,7 +89,7 @@ fn a_refusing_endpoint_is_skipped_at_once_and_a_silent_one_after_a_timeout() {
     let number = script.submit(put("k"));
     script.refuse("n1:1");
     assert_eq!(script.dialled(), ["n2:1"]);
-    script.pass(299 * MS);
+    script.pass(24 * MS);
     assert_eq!(script.dialled(), ["n2:1"]);
     script.pass(MS);
     assert_eq!(script.dialled(), ["n2:1", "n3:1"], "n2 may only be far away");
@@ -334,7 +361,7 @@ fn a_request_that_takes_10_s_to_send_is_answered() {
 }
 
 #[test]
-fn the_delay_caused_by_a_dead_endpoint_does_not_grow_with_each_retry() {
+fn a_dead_endpoint_delays_no_retry_for_long() {
     let mut script = Script::new(&["n1:1", "n2:1", "n3:1"]);
     let number = script.submit_for(put("k"), 60_000 * MS);
     let mut asked_us = 0;
@@ -361,10 +388,7 @@ fn the_delay_caused_by_a_dead_endpoint_does_not_grow_with_each_retry() {
         script.pass(MS);
     }
     assert!(dials.len() >= 10, "it may be back: {} dials", dials.len());
-    assert!(
-        (300 * MS..=360 * MS).contains(&longest_us),
-        "{longest_us} us without a question to those that live"
-    );
+    assert!(longest_us <= 60 * MS, "{longest_us} us without a question to those that live");
     script.core.cancel(script.now_us, number);
 }
 

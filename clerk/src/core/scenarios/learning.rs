@@ -2,8 +2,8 @@
 
 use super::super::refresh::MEMBERS_REQUEST;
 use super::*;
-use crate::core::choice::LEADER_WAIT_US;
 use crate::core::connections::HTTP_PORT;
+use crate::core::servers::CONNECT_ALONE_US;
 
 const BALANCER: &str = "balancer:1";
 
@@ -35,15 +35,17 @@ fn serve(script: &mut Script) -> String {
 }
 
 #[test]
-fn behind_a_balancer_only_the_first_write_waits_for_an_unreachable_leader() {
+fn behind_a_balancer_only_one_write_waits_for_an_unreachable_leader() {
     for is_refused in [false, true] {
         let mut script = Script::new(&[BALANCER]);
         script.submit(put("k"));
         let mut connection = balance_to(&mut script, "n1:1", Some(3));
+        serve(&mut script);
+        script.submit(put("k"));
         if is_refused {
             script.refuse("n3:1")
         } else {
-            script.pass(LEADER_WAIT_US)
+            script.pass(CONNECT_ALONE_US)
         }
         serve(&mut script);
         for node in ["n2:1", "n1:1"].repeat(40) {
@@ -83,7 +85,7 @@ fn a_balancer_is_dialled_again_if_its_node_stays_without_a_leader() {
 fn writes_move_to_a_new_leader_once_it_is_connected() {
     let (mut script, _) = with_leader();
     refresh(&mut script, 2, [1, 2, 3]);
-    script.pass(LEADER_WAIT_US);
+    script.pass(CONNECT_ALONE_US);
     script.submit(put("k"));
     assert_eq!(serve(&mut script), "n1:1");
     script.welcome("n2:1", Some(2));

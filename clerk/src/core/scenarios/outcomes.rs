@@ -38,14 +38,14 @@ fn a_reply_after_the_attempt_timed_out_still_completes_the_write() {
 #[test]
 fn a_write_whose_connection_is_lost_is_retried_with_its_id_and_times_out_as_unknown() {
     let (mut script, n1) = with_leader();
-    let number = script.submit_for(put("k"), 1_000 * MS);
+    let number = script.submit_for(put("k"), 250 * MS);
     let seen = script.take();
     script.end(n1);
     script.welcome("n2:1", None);
     let retry = script.take();
     assert_eq!(write_id_of(&retry), write_id_of(&seen));
     script.reply(&retry, &not_leader(None));
-    script.pass(1_000 * MS);
+    script.pass(250 * MS);
     match script.outcome(number) {
         Err(ClerkError::Unknown { resume: Some(token), endpoints }) => {
             assert_eq!((token.cluster_id, token.session, token.seq), (CLUSTER, SESSION, 2));
@@ -140,7 +140,12 @@ fn a_write_is_unknown_if_an_earlier_attempt_was_not_answered() {
     let mut answered = script;
     let mut silent = number;
     answered.reply(&first, &not_leader(None));
-    answered.pass(100 * MS);
+    for _ in 0..100 {
+        answered.pass(MS);
+        while let Some(again) = answered.asked.pop() {
+            answered.reply(&again, &not_leader(None));
+        }
+    }
     assert!(
         matches!(answered.outcome(silent), Err(ClerkError::NotDone { .. })),
         "the silent one said no in time"

@@ -49,12 +49,13 @@ fn a_scan_stays_on_its_node_until_the_last_page() {
 fn the_later_pages_of_a_list_come_from_the_node_that_has_sent_its_first() {
     for (stale, address) in [(true, "n1:1"), (false, "n2:1")] {
         let mut script = Script::new(&["n1:1", "n2:1"]);
-        let write = script.submit(put("a"));
-        script.welcome("n1:1", Some(2));
-        script.welcome("n2:1", Some(2));
-        let seen = script.take();
-        script.reply(&seen, &written(20));
-        script.outcome(write).unwrap();
+        for address in ["n1:1", "n2:1"] {
+            let write = script.submit(put("a"));
+            script.welcome(address, Some(2));
+            let seen = script.take();
+            script.reply(&seen, &written(20));
+            script.outcome(write).unwrap();
+        }
 
         let mut first_page = wire::RangePage::default();
         first_page.position = Index(20);

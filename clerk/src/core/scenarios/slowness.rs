@@ -65,8 +65,10 @@ fn a_new_client_of_a_slow_cluster_succeeds_and_then_sends_each_write_once() {
     for delays in [SLOW_DISKS, FAR_WITH_TLS] {
         for endpoints in [&["n1:1"][..], &["n2:1"], &["n3:1", "n2:1", "n1:1"]] {
             let mut script = Script::new(endpoints);
-            write(&mut script, delays);
-            write(&mut script, delays);
+            // The second write connects to the leader, and the third learns how slow that is.
+            for _ in 0..3 {
+                write(&mut script, delays);
+            }
             assert_eq!(write(&mut script, delays), 1, "{delays:?} {endpoints:?}");
         }
     }
