@@ -4,6 +4,7 @@
 //! `-h`, the parser sees an option and no value. It would read a file or print the help, and exit
 //! with 0.
 
+use std::cell::RefCell;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -57,9 +58,14 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
 
 /// Parses a command line with clap alone, without the additional checks of [`parse`].
 fn read(words: &[OsString]) -> Result<Cli, clap::Error> {
-    let mut definition = command_line::definition();
-    let mut matches = definition.try_get_matches_from_mut(words)?;
-    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))
+    thread_local! {
+        /// Building it takes many times longer than parsing a line of the shell.
+        static DEFINITION: RefCell<clap::Command> = RefCell::new(command_line::definition());
+    }
+    DEFINITION.with_borrow_mut(|definition| {
+        let mut matches = definition.try_get_matches_from_mut(words)?;
+        Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(definition))
+    })
 }
 
 /// Returns whether the `count` words from index `at` stand where the command expects its VALUE.
