@@ -11,9 +11,12 @@ use std::cell::Cell;
 pub const REQUEST_WORK: usize = 256;
 /// The work (in units of about one copied byte) of looking at one item of a table.
 pub(crate) const STEP_WORK: usize = 16;
-/// The work (in units of about one copied byte) of writing or deleting a key, or of applying an
-/// entry, besides its bytes.
+/// The work (in units of about one copied byte) of writing a key, of finding its change in the
+/// history, or of applying an entry, besides its bytes.
 pub const CHANGE_WORK: usize = 1024;
+/// The work (in units of about one copied byte) of deleting a key, which the history must also sort
+/// into its tree of deletes.
+pub(crate) const DELETE_WORK: usize = 4 * CHANGE_WORK;
 
 /// Work that was done, and how much more may be done. At first there is no limit.
 #[derive(Default, Debug)]

@@ -399,15 +399,19 @@ impl History {
     }
 
     fn move_to_older(&mut self, now_ms: u64) {
-        let change = self.recent.first().expect("there are recent changes");
-        (
-            self.retention.older_offset,
-            self.retention.older_position,
-            self.retention.older_time_ms,
-        ) = (change.offset, change.at.position, change.time_ms);
-        let limit = self.older_limit_beside(self.recent.bytes() - change.bytes(), now_ms);
-        self.older.add(&change, limit / LEAF_PARTS);
-        self.recent.pop(|_| {});
+        let mut recent = std::mem::take(&mut self.recent);
+        let recent_bytes = recent.bytes();
+        let moved = recent.pop(|change| {
+            (
+                self.retention.older_offset,
+                self.retention.older_position,
+                self.retention.older_time_ms,
+            ) = (change.offset, change.at.position, change.time_ms);
+            let limit = self.older_limit_beside(recent_bytes - change.bytes(), now_ms);
+            self.older.add(change, limit / LEAF_PARTS);
+        });
+        moved.expect("there are recent changes");
+        self.recent = recent;
     }
 
     fn drop_busiest(&mut self, now_ms: u64) {

@@ -36,7 +36,7 @@ use crate::state::map::Map;
 use crate::state::map::key::Key;
 use crate::state::map::slot::{KeySums, NewValue, Slot};
 use crate::state::views::{Slice, ViewId, Views};
-use crate::work::{CHANGE_WORK, STEP_WORK, WorkMeter};
+use crate::work::{CHANGE_WORK, DELETE_WORK, STEP_WORK, WorkMeter};
 
 #[derive(Default)]
 pub(crate) struct Keyspace {
@@ -678,7 +678,7 @@ impl Keyspace {
     }
 
     fn remove(&mut self, key: &[u8], kind: ChangeKind) -> bool {
-        self.work.add(CHANGE_WORK + key.len());
+        self.work.add(DELETE_WORK + key.len());
         self.map.remove(key, |slot| {
             self.work.add(slot.value.len());
             self.work.add(self.views.before_write(key, slot.plain()));

@@ -15,7 +15,7 @@
 use std::num::{NonZeroU16, NonZeroU64};
 use std::rc::Rc;
 
-use integer_encoding::VarInt;
+use integer_encoding::VarInt as _;
 use raft::Index;
 use wire::snapshot::{Dated, Generation, UserNumber};
 use wire::{ChangeKind, LeaseId};
@@ -27,6 +27,9 @@ use crate::state::map::slot::{Slot, Value};
 /// that most of its pages go back to the system. Tests use less, to cross many boundaries.
 const BLOCK_LEN_MAX: usize = if cfg!(test) { 2 << 10 } else { 32 << 10 };
 const _: () = assert!(BLOCK_LEN_MAX < 1 << 16, "the start of a record has 16 bits");
+
+/// A full block keeps spare memory up to its length divided by this number.
+const SPARE_PARTS: usize = 16;
 
 /// The maximum length of a record's numbers.
 const HEAD_LEN_MAX: usize = 15 * 10;
@@ -40,71 +43,63 @@ const HAS_TIME_LEFT: u64 = 1 << 4;
 const HAS_KEPT_LEN: u64 = 1 << 5;
 const HAS_LEASE: u64 = 1 << 6;
 
-/// Consecutive changes. Clones share their memory until one of them is changed.
-#[derive(Clone, Debug)]
+/// Consecutive changes. The default block has none, and no room for any.
+#[derive(Clone, Default, Debug)]
 pub(super) struct Block {
     /// The place of the first change that the block ever had. Records count from it.
     pub(super) base: Mark,
     base_time_ms: u64,
-    records: Rc<Records>,
-}
-
-#[derive(Clone, Default, Debug)]
-struct Records {
     starts: Vec<u16>,
-    bytes: Vec<u8>,
+    records: Vec<u8>,
     /// The replaced value of the last change, if it is too long to be packed. It ends the block.
     long_value: Option<Rc<Vec<u8>>>,
 }
 
 impl Block {
-    /// Creates a block with one change. `spare_len` is as in `try_push`.
-    pub(super) fn new(change: &Change<'_>, spare_len: usize) -> Block {
+    /// Creates a block with one change, and with room for about `len` bytes of records in all. A
+    /// block never grows, and the few sizes that it may have let the allocator reuse freed ones.
+    pub(super) fn new(change: &Change<'_>, len: usize) -> Block {
         let base = Mark { offset: change.offset, at: change.at };
-        let mut block = Block { base, base_time_ms: change.time_ms, records: Rc::default() };
-        assert!(block.try_push(change, spare_len), "an empty block takes any change");
+        let mut block = Block { base, base_time_ms: change.time_ms, ..Block::default() };
+        let record = block.encode(change);
+        let wanted = if record.long_value.is_some() { 1 } else { len.clamp(1, BLOCK_LEN_MAX) };
+        let capacity = record.len().max(1 << wanted.ilog2());
+        block.records.reserve_exact(capacity);
+        block.starts.reserve_exact(capacity / record.len());
+        block.push(&record);
         block
     }
 
     pub(super) fn count(&self) -> usize {
-        self.records.starts.len()
+        self.starts.len()
     }
 
-    /// Adds a change, and may reserve up to `spare_len` bytes for later ones. Returns false if the
-    /// block is full.
-    pub(super) fn try_push(&mut self, change: &Change<'_>, spare_len: usize) -> bool {
-        if self.records.long_value.is_some() {
-            return false;
-        }
-        let mut head = Head { bytes: [0; HEAD_LEN_MAX], len: 0 };
-        self.encode(change, &mut head);
-        let value = change.old.map_or(Value::Plain(&[]), |old| old.value);
-        let packed = if value.is_long() { &[] } else { value.bytes() };
-        let start = self.records.bytes.len();
-        let len = head.len + change.key.len() + packed.len();
-        if start > 0 && start + len > BLOCK_LEN_MAX {
-            self.shrink_to_fit();
-            return false;
-        }
-        let records = Rc::make_mut(&mut self.records);
-        if records.bytes.capacity() < start + len {
-            let spare_len = if value.is_long() { 0 } else { spare_len };
-            records.bytes.reserve_exact(len.max(spare_len.min(BLOCK_LEN_MAX - start)));
-        }
-        records.starts.push(u16::try_from(start).expect("at most BLOCK_LEN_MAX"));
-        for part in [&head.bytes[..head.len], change.key, packed] {
-            records.bytes.extend_from_slice(part);
-        }
-        if value.is_long() {
-            records.long_value = Some(value.to_shared());
-            self.shrink_to_fit();
-        }
-        true
-    }
-
-    /// Writes the numbers of a record. A wall time can fall after a compaction, so they may wrap.
+    /// Adds a change. Returns false if the block is full, and then frees most of its spare memory.
     #[inline]
-    fn encode(&self, change: &Change<'_>, head: &mut Head) {
+    pub(super) fn try_push(&mut self, change: &Change<'_>) -> bool {
+        let record = self.encode(change);
+        let fits = record.len() <= self.spare_len() && self.long_value.is_none();
+        if fits {
+            self.push(&record);
+        } else if self.spare_len() > self.records.len() / SPARE_PARTS {
+            self.shrink_to_fit();
+        }
+        fits
+    }
+
+    #[inline(always)]
+    fn push(&mut self, record: &NewRecord<'_>) {
+        self.starts.push(u16::try_from(self.records.len()).expect("at most BLOCK_LEN_MAX"));
+        for part in [&record.head.bytes[..record.head.len], record.key, record.packed] {
+            self.records.extend_from_slice(part);
+        }
+        self.long_value = record.long_value.map(Value::to_shared);
+    }
+
+    /// Returns the record of a change. A wall time can fall after a compaction, so numbers may wrap.
+    #[inline(always)]
+    fn encode<'a>(&self, change: &Change<'a>) -> NewRecord<'a> {
+        let mut head = Head { bytes: [0; HEAD_LEN_MAX], len: 0 };
         let Change { offset, at, time_ms, kind, key, kept_len, old, left_ms, user } = *change;
         head.put(offset.wrapping_sub(self.base.offset));
         head.put(at.position.0.wrapping_sub(self.base.at.position.0));
@@ -119,8 +114,8 @@ impl Block {
         let flags: u64 = extras.iter().map(|(flag, extra)| extra.map_or(0, |_| *flag)).sum();
         head.put(kind as u64 | old.map_or(0, |_| HAS_OLD) | flags);
         head.put(key.len() as u64);
-        for extra in extras.into_iter().filter_map(|(_, extra)| extra) {
-            head.put(extra);
+        if flags != 0 {
+            extras.into_iter().filter_map(|(_, extra)| extra).for_each(|extra| head.put(extra));
         }
         if let Some(Slot { checksum, version, modified, generation, .. }) = old {
             head.put(checksum.into());
@@ -129,14 +124,17 @@ impl Block {
             head.put(modified.0.wrapping_sub(generation.created.0));
             head.put(generation.writes);
         }
+        let value = old.map_or(Value::Plain(&[]), |old| old.value);
+        let long_value = value.is_long().then_some(value);
+        NewRecord { head, key, packed: long_value.map_or(value.bytes(), |_| &[]), long_value }
     }
 
     /// Returns the change with this number in the block.
     #[inline]
     pub(super) fn change(&self, number: usize) -> Change<'_> {
-        let Records { starts, bytes, long_value } = &*self.records;
+        let Block { starts, records, long_value, .. } = self;
         let end = starts.get(number + 1).map(|next| usize::from(*next));
-        let mut fields = Fields(&bytes[starts[number].into()..end.unwrap_or(bytes.len())]);
+        let mut fields = Fields(&records[starts[number].into()..end.unwrap_or(records.len())]);
         let Mark { offset, at } = self.decode_mark(&mut fields);
         let time_ms = self.base_time_ms.wrapping_add(fields.take());
         let flags: u64 = fields.take();
@@ -164,12 +162,12 @@ impl Block {
     /// Returns the place of the change with this number, which is quicker than reading all of it.
     #[inline]
     pub(super) fn mark(&self, number: usize) -> Mark {
-        self.mark_at(self.records.starts[number])
+        self.mark_at(self.starts[number])
     }
 
     #[inline]
     fn mark_at(&self, start: u16) -> Mark {
-        self.decode_mark(&mut Fields(&self.records.bytes[start.into()..]))
+        self.decode_mark(&mut Fields(&self.records[start.into()..]))
     }
 
     #[inline]
@@ -183,46 +181,59 @@ impl Block {
     /// Returns the number of the first change from the number `from` on that does not satisfy
     /// `is_early`, or else the count. Those that satisfy it must come first.
     pub(super) fn first_late(&self, from: usize, is_early: &impl Fn(Mark) -> bool) -> usize {
-        from + self.records.starts[from..].partition_point(|start| is_early(self.mark_at(*start)))
+        from + self.starts[from..].partition_point(|start| is_early(self.mark_at(*start)))
     }
 
     /// Returns the length of the first `count` records, which must not be all.
     pub(super) fn len_of_first(&self, count: usize) -> usize {
-        self.records.starts[count].into()
+        self.starts[count].into()
     }
 
     /// Returns the bytes that are reserved for later changes.
     pub(super) fn spare_len(&self) -> usize {
-        self.records.bytes.capacity() - self.records.bytes.len()
+        self.records.capacity() - self.records.len()
     }
 
     /// Removes the first `count` changes, which must not be all.
     pub(super) fn remove_first(&mut self, count: usize) {
-        let records = Rc::make_mut(&mut self.records);
-        let len = records.starts[count];
-        records.bytes.drain(..usize::from(len));
-        records.starts.drain(..count);
-        for start in &mut records.starts {
+        let len = self.starts[count];
+        self.records.drain(..usize::from(len));
+        self.starts.drain(..count);
+        for start in &mut self.starts {
             *start -= len;
         }
         self.shrink_to_fit();
     }
 
     pub(super) fn shrink_to_fit(&mut self) {
-        let records = Rc::make_mut(&mut self.records);
-        records.bytes.shrink_to_fit();
-        records.starts.shrink_to_fit();
+        self.records.shrink_to_fit();
+        self.starts.shrink_to_fit();
     }
 }
 
-/// The numbers of a record that is being written.
+/// The parts of a record that is not in a block yet.
+struct NewRecord<'a> {
+    head: Head,
+    key: &'a [u8],
+    /// The replaced value, unless it is the `long_value`.
+    packed: &'a [u8],
+    long_value: Option<Value<'a>>,
+}
+
+impl NewRecord<'_> {
+    fn len(&self) -> usize {
+        self.head.len + self.key.len() + self.packed.len()
+    }
+}
+
+/// The numbers at the start of a record.
 struct Head {
     bytes: [u8; HEAD_LEN_MAX],
     len: usize,
 }
 
 impl Head {
-    #[inline]
+    #[inline(always)]
     fn put(&mut self, number: u64) {
         self.len += number.encode_var(&mut self.bytes[self.len..]);
     }
@@ -232,15 +243,15 @@ impl Head {
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    #[inline]
-    fn take<T: VarInt>(&mut self) -> T {
-        let (number, len) = T::decode_var(self.0).expect("the record was written by `encode`");
+    #[inline(always)]
+    fn take<T: TryFrom<u64>>(&mut self) -> T {
+        let (number, len) = u64::decode_var(self.0).expect("`encode` has written a number");
         self.0 = &self.0[len..];
-        number
+        T::try_from(number).ok().expect("`encode` has written that type")
     }
 
-    #[inline]
-    fn take_if<T: VarInt>(&mut self, flag: u64) -> Option<T> {
+    #[inline(always)]
+    fn take_if<T: TryFrom<u64>>(&mut self, flag: u64) -> Option<T> {
         (flag != 0).then(|| self.take())
     }
 }

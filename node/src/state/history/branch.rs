@@ -227,8 +227,10 @@ impl Branch {
         let left = self.changes.bytes().saturating_sub(bytes.max(1));
         let mut at = None;
         while left < self.changes.bytes() && self.changes.first_at()?.position <= last {
-            at = self.changes.first_at();
-            self.changes.pop(&mut *dropped);
+            self.changes.pop(|change| {
+                at = Some(change.at);
+                dropped(change);
+            });
         }
         at
     }

@@ -33,7 +33,7 @@ impl Stamp {
 }
 
 /// The place of a change among all others.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Mark {
     pub(super) offset: u64,
     pub(super) at: Dated,

@@ -2,6 +2,7 @@
 //! so a snapshot can freeze millions of them at once.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use wire::snapshot::Dated;
 
@@ -10,8 +11,12 @@ use super::change::{Change, Mark};
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Queue {
-    /// The blocks, the oldest first. Each has a change that is not popped.
-    blocks: VecDeque<Block>,
+    /// The full blocks, the oldest first. Each has a copy of its base here, so that a search need
+    /// not visit it.
+    full: VecDeque<(Mark, Rc<Block>)>,
+    /// The last block, which is empty only if the queue is. Following pointers to it would cost
+    /// each push two misses of the processor's cache.
+    last: Block,
     /// The number of changes that are popped, but still in the first block.
     popped: usize,
     bytes: u64,
@@ -26,33 +31,44 @@ impl Queue {
         self.bytes
     }
 
+    fn block(&self, index: usize) -> Option<&Block> {
+        match self.full.get(index) {
+            Some((_, block)) => Some(block),
+            None => (index == self.full.len() && self.last.count() > 0).then_some(&self.last),
+        }
+    }
+
     pub(super) fn first(&self) -> Option<Change<'_>> {
-        Some(self.blocks.front()?.change(self.popped))
+        Some(self.block(0)?.change(self.popped))
     }
 
     /// Returns when the first change was made.
     pub(super) fn first_at(&self) -> Option<Dated> {
-        Some(self.blocks.front()?.mark(self.popped).at)
+        Some(self.block(0)?.mark(self.popped).at)
     }
 
     pub(super) fn push(&mut self, change: &Change<'_>) {
-        let spare_len = self.unused_len_max() / 2;
-        self.bytes += change.bytes();
-        if !self.blocks.back_mut().is_some_and(|last| last.try_push(change, spare_len)) {
-            self.blocks.push_back(Block::new(change, spare_len));
+        if !self.last.try_push(change) {
+            let next = Block::new(change, self.unused_len_max() / 3);
+            let full = std::mem::replace(&mut self.last, next);
+            self.full.extend((full.count() > 0).then(|| (full.base, Rc::new(full))));
         }
+        self.bytes += change.bytes();
     }
 
     /// Removes the first change, and returns what `take` makes of it.
     pub(super) fn pop<T>(&mut self, take: impl FnOnce(&Change<'_>) -> T) -> Option<T> {
-        let first = self.blocks.front()?;
+        let first = self.block(0)?;
         let change = first.change(self.popped);
-        self.bytes -= change.bytes();
+        let count = first.count();
         let taken = take(&change);
+        self.bytes -= change.bytes();
         self.popped += 1;
-        if self.popped == first.count() {
+        if self.popped == count {
             self.popped = 0;
-            pop_and_shrink(&mut self.blocks);
+            if pop_and_shrink(&mut self.full).is_none() {
+                self.last = Block::default();
+            }
         }
         self.free_unused();
         Some(taken)
@@ -61,13 +77,11 @@ impl Queue {
     /// Frees the memory of popped changes and the spare memory, if the queue has become too short
     /// for them.
     fn free_unused(&mut self) {
-        let (Some(first), Some(last)) = (self.blocks.front(), self.blocks.back()) else {
-            return self.blocks.shrink_to_fit();
-        };
-        if first.len_of_first(self.popped) + last.spare_len() > self.unused_len_max() {
-            let last = self.blocks.len() - 1;
-            self.blocks[0].remove_first(std::mem::take(&mut self.popped));
-            self.blocks[last].shrink_to_fit();
+        let Some(first) = self.block(0) else { return };
+        if first.len_of_first(self.popped) + self.last.spare_len() > self.unused_len_max() {
+            let first = self.full.front_mut().map(|(_, first)| Rc::make_mut(first));
+            first.unwrap_or(&mut self.last).remove_first(std::mem::take(&mut self.popped));
+            self.last.shrink_to_fit();
         }
     }
 
@@ -79,31 +93,35 @@ impl Queue {
 
     /// Returns the last change that satisfies `is_early`. Such changes must precede all others.
     pub(super) fn last_early(&self, is_early: impl Fn(Mark) -> bool) -> Option<Change<'_>> {
-        let (block, number) = self.first_late(is_early);
-        ((block, number) != (0, self.popped)).then(|| self.blocks[block].change(number - 1))
+        let (index, number) = self.first_late(is_early);
+        let block = self.block(index).filter(|_| (index, number) != (0, self.popped))?;
+        Some(block.change(number - 1))
     }
 
     /// Iterates over the changes that follow those that satisfy `is_early`, which must come first.
     pub(super) fn skip_early(&self, is_early: impl Fn(Mark) -> bool) -> Changes<'_> {
-        Changes { blocks: &self.blocks, next: self.first_late(is_early) }
+        Changes { queue: self, next: self.first_late(is_early) }
     }
 
     /// Returns the place that follows the last change that satisfies `is_early`, in that change's
     /// block.
     fn first_late(&self, is_early: impl Fn(Mark) -> bool) -> Place {
-        let Some(first) = self.blocks.front() else { return (0, 0) };
         // Only the last block that begins with an early change can have both kinds. The base of the
         // first block may be a popped change, and says nothing.
-        let is_begun = |block: &Block| std::ptr::eq(block, first) || is_early(block.base);
-        let index = self.blocks.partition_point(is_begun) - 1;
+        let index = match self.full.front() {
+            Some(first) if !is_early(self.last.base) => {
+                self.full.partition_point(|full| std::ptr::eq(full, first) || is_early(full.0)) - 1
+            }
+            _ => self.full.len(),
+        };
         let from = if index == 0 { self.popped } else { 0 };
-        (index, self.blocks[index].first_late(from, &is_early))
+        (index, self.block(index).map_or(0, |block| block.first_late(from, &is_early)))
     }
 }
 
 /// An iterator over the rest of a queue. It skips changes without decoding them.
 pub(super) struct Changes<'a> {
-    blocks: &'a VecDeque<Block>,
+    queue: &'a Queue,
     next: Place,
 }
 
@@ -118,7 +136,7 @@ impl<'a> Iterator for Changes<'a> {
         let (index, number) = &mut self.next;
         *number += skipped;
         loop {
-            let block = self.blocks.get(*index)?;
+            let block = self.queue.block(*index)?;
             if *number < block.count() {
                 *number += 1;
                 return Some(block.change(*number - 1));

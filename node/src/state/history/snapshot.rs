@@ -1,5 +1,5 @@
 //! Writes the key history to a snapshot, and restores it. A snapshot shares the blocks of changes
-//! with the live history, which copies one before it modifies it.
+//! with the live history.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

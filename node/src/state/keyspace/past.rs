@@ -11,7 +11,7 @@ use crate::state::history::change::{Change, Stamp};
 use crate::state::history::{FEW_CHANGES, Gone};
 use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
-use crate::work::STEP_WORK;
+use crate::work::{CHANGE_WORK, STEP_WORK};
 
 /// The cost of each record that a read returns, in the steps by which `Allowance` limits the read's
 /// work. A record may need a search of the history.
@@ -67,7 +67,7 @@ impl Keyspace {
             return lost;
         }
         // The loss may be that of a neighbour. The key's record tells since when it was unchanged.
-        let record = self.history.undo(range.from, self.map.get(range.from), Stamp::after(lost));
+        let record = self.undo(range.from, self.map.get(range.from), Stamp::after(lost));
         record.map_or(lost, |record| record.modified.max(start))
     }
 
@@ -198,7 +198,7 @@ impl Keyspace {
                 continue;
             }
             if read.limit != Some(page.records.len() as u64) {
-                let slot = self.history.undo(key, Some(slot), then).expect("the key existed then");
+                let slot = self.undo(key, Some(slot), then).expect("the key existed then");
                 let record = self.record(key, slot, !read.keys_only);
                 allowance.spend(RECORD_STEPS, record.encoded_len());
                 page.records.push(record);
@@ -234,6 +234,19 @@ impl Keyspace {
             .merge_by(deleted, move |one, other| (one.key < other.key) != descending)
     }
 
+    /// Returns the record that a key had at `then`, and counts the work of searching the history.
+    fn undo<'a>(
+        &'a self,
+        key: &[u8],
+        present: Option<Slot<&'a [u8]>>,
+        then: Stamp,
+    ) -> Option<Slot<&'a [u8]>> {
+        if present.is_none_or(|present| then < Stamp::after(present.modified)) {
+            self.work.add(CHANGE_WORK);
+        }
+        self.history.undo(key, present, then)
+    }
+
     fn record(&self, key: &[u8], slot: Slot<&[u8]>, with_value: bool) -> KeyRecord {
         let value = if with_value { self.check(slot).value.to_vec() } else { Vec::new() };
         slot.record(key.to_vec(), value)
@@ -244,7 +257,7 @@ impl Keyspace {
         if change.is_delete() {
             return None;
         }
-        self.history.undo(change.key, self.map.get(change.key), change.stamp())
+        self.undo(change.key, self.map.get(change.key), change.stamp())
     }
 
     /// Returns the changes after `since`, of which some may lie outside `range`. Returns `None` if

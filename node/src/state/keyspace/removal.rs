@@ -9,7 +9,7 @@ use super::Keyspace;
 use crate::state::history::change::Moment;
 use crate::state::leases::Expired;
 use crate::state::map::key::{Key, KeyRange};
-use crate::work::CHANGE_WORK;
+use crate::work::{CHANGE_WORK, DELETE_WORK};
 
 /// The maximum number of keys that are collected for deletion at once.
 const BATCH_COUNT_MAX: usize = 256;
@@ -186,7 +186,7 @@ impl Keyspace {
     }
 
     fn batch_count(&self) -> usize {
-        (self.work.left() / CHANGE_WORK).clamp(1, BATCH_COUNT_MAX)
+        (self.work.left() / DELETE_WORK).clamp(1, BATCH_COUNT_MAX)
     }
 
     /// Removes the keys, but stops early once the turn's allowance of work is spent, as long values
