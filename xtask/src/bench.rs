@@ -19,7 +19,7 @@ pub(crate) fn build(args: &[String]) -> Result<Command> {
         path.push(if has("--guard") {
             workspace::build("release", &["kvnode"])?
         } else {
-            workspace::build("dist", &["kvnode", "kvetcd"])?
+            workspace::build("dist", &["kvnode", "kvcli", "kvetcd"])?
         });
     }
     if !["--guard", "--help", "-h"].into_iter().any(has) {

@@ -219,6 +219,23 @@ impl Cluster {
         &self.gateway.as_ref().unwrap_or(&self.nodes[number]).client_addr
     }
 
+    /// Returns the addresses of all nodes, beginning with node `first`, or that of the gateway.
+    pub(crate) fn endpoints_from(&self, first: usize) -> String {
+        let count = self.nodes.len();
+        let mut all = Vec::from_iter((0..count).map(|step| self.address((first + step) % count)));
+        all.dedup();
+        all.join(",")
+    }
+
+    /// Returns the URL at which clients of HTTP reach node `number`.
+    pub(crate) fn url(&self, number: usize) -> Result<String> {
+        let address = match self.store {
+            Store::Kvraft => self.nodes[number].http_addr.as_deref().context("no port for HTTP")?,
+            _ => self.address(number),
+        };
+        Ok(format!("http://{address}"))
+    }
+
     /// Waits until all running nodes are ready, and returns the leader's index in `nodes`.
     /// Measuring while a follower is still starting would make the leader look faster.
     pub(crate) async fn leader(&self) -> Result<usize> {

@@ -8,7 +8,9 @@ mod chart; // bars and curves as SVG
 mod cluster; // a running store of any kind
 mod etcd; // its settings and its protocol
 mod guard; // instructions per request
+mod jobs; // scripts that use commands, HTTP and Python
 mod kvraft; // its protocol
+mod library; // the calls of the Rust client
 mod load; // the requests of one measurement, and their figures
 mod options; // the command line
 mod parts; // what a run measures

@@ -43,7 +43,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "MIB", default_value_t = 128)]
     #[arg(value_parser = value_parser!(u32).range(4..=1024))]
     pub(crate) history_mib: u32,
-    /// Measure the kvnode and kvetcd in DIR; without this, xtask builds them
+    /// Measure the kvnode, kvcli and kvetcd in DIR; without this, xtask builds them
     #[arg(long, value_name = "DIR")]
     pub(crate) programs: Option<PathBuf>,
     /// Only count instructions per request, and compare them with tests/bench/instructions.txt

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use nix::sys::signal::Signal::{SIGKILL, SIGSTOP};
 
 use crate::cluster::{Cluster, Store};
+use crate::jobs::{Input, Jobs};
 use crate::load::Plan;
 use crate::options::Options;
 use crate::point::Operation::{Get, Put, Transaction};
@@ -16,7 +17,7 @@ use crate::report::Report;
 use crate::table::{Curve, Row, Section, Unit, bytes, whole};
 use crate::trial::{Trial, millis, rate};
 use crate::watchers::Audience;
-use crate::{probe, relay};
+use crate::{library, probe, relay};
 
 /// The maximum total size of the values in a throughput measurement, so that large values load
 /// quickly.
@@ -33,6 +34,8 @@ pub(crate) enum Part {
     Throughput,
     /// A long list, a put from far away, and many watchers
     Applications,
+    /// Each feature through kvcli, its shell, HTTP, Python and the Rust client
+    Features,
     /// The time in which a follower fetches what it has missed
     CatchUp,
     /// The time without writes when the leader is killed or paused
@@ -53,6 +56,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
             Part::SteadyState => run.steady_state().await?,
             Part::Throughput => run.throughput().await?,
             Part::Applications => run.applications().await?,
+            Part::Features => run.features().await?,
             Part::CatchUp => run.catch_up().await?,
             Part::Failover => run.failover().await?,
             Part::SlowDisks => run.slow_disks().await?,
@@ -168,6 +172,31 @@ impl Run<'_> {
             Ok(())
         };
         self.each_store(Section::Applications, 3, None, measure).await
+    }
+
+    async fn features(&mut self) -> Result<()> {
+        const SYNC_DELAY_MS: u32 = 5;
+        let jobs = Jobs::load()?;
+        let kvnode = self.options.program(Store::Kvraft)?;
+        let programs = kvnode.parent().context("kvnode is in no folder")?;
+        let keys = self.options.keys;
+        let small = Input { value_len: 100, keys: keys / 1000 * 3 };
+        let large = Input { value_len: 30 << 10, keys: keys / 1000 * 60 };
+        for input in [small, large].repeat(self.options.rounds as usize) {
+            let puts = Point { keys: input.keys, ..self.puts(1, 100) };
+            let fast = async |trial: &mut Trial| {
+                trial.fill(puts, puts.keys).await?;
+                library::run(trial, input).await?;
+                jobs.run(&jobs.on_fast_disks, trial, input, programs, "").await
+            };
+            self.each_store(Section::Features, 3, None, fast).await?;
+            let suffix = format!(", fsync {SYNC_DELAY_MS} ms slower");
+            let slow = async |trial: &mut Trial| {
+                jobs.run(&jobs.on_slow_disks, trial, input, programs, &suffix).await
+            };
+            self.each_store(Section::Features, 3, Some(SYNC_DELAY_MS), slow).await?;
+        }
+        Ok(())
     }
 
     async fn catch_up(&mut self) -> Result<()> {

@@ -17,6 +17,7 @@ pub(crate) enum Section {
     Throughput,
     Latency,
     Applications,
+    Features,
     Memory,
     Restart,
     Failover,
@@ -29,7 +30,7 @@ impl Section {
     pub(crate) fn excludes(self, store: Store) -> Option<&'static str> {
         match (self, store) {
             (Section::Failover, Store::Redis) => Some("needs Sentinel"),
-            (Section::Applications, Store::Redis) => Some("not measured"),
+            (Section::Applications | Section::Features, Store::Redis) => Some("not measured"),
             (Section::Restart, Store::Kvetcd) => Some("as kvraft"),
             _ => None,
         }
@@ -106,6 +107,8 @@ pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
+    /// Whether the other stores are measured as well.
+    pub(crate) has_rival: bool,
     /// The row's panel and x value in the charts of throughput against clients, value size, keys
     /// and nodes, or `None` if the row is not drawn there.
     pub(crate) place: Option<ChartPlace>,
@@ -114,7 +117,15 @@ pub(crate) struct Row {
 
 impl Row {
     pub(crate) fn new(section: Section, name: String, unit: Unit) -> Row {
-        Row { section, name, unit, in_readme: false, place: None, samples: Vec::new() }
+        Row {
+            section,
+            name,
+            unit,
+            in_readme: false,
+            has_rival: true,
+            place: None,
+            samples: Vec::new(),
+        }
     }
 
     pub(crate) fn in_readme(self, in_readme: bool) -> Row {
@@ -130,7 +141,11 @@ impl Row {
     }
 
     pub(crate) fn cell(&self, store: Store) -> String {
-        let absent = self.section.excludes(store).unwrap_or("no result");
+        let absent = self.section.excludes(store).unwrap_or(if self.has_rival {
+            "no result"
+        } else {
+            "–"
+        });
         self.median(store).map_or(absent.to_owned(), |median| self.unit.show(median))
     }
 
