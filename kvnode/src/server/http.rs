@@ -315,9 +315,10 @@ impl Server {
         let has_since = since.is_some();
         let subject = write.subject(op);
         let request = HttpRequestKind::Write { command, subject, has_since, pooled };
+        let reached = applied.max(self.network.written_position);
         Ok(match since {
             // A position in the future would not stop a late retry, but this node may be behind.
-            Some(position) if applied < position => Task::CatchUp { position, then: request },
+            Some(position) if reached < position => Task::CatchUp { position, then: request },
             _ => Task::Request(request),
         })
     }

@@ -12,7 +12,7 @@ use node::limits::{LINK_OUTPUT_BYTES_MAX, QUEUE_CAPACITY_KEPT, quota};
 use node::link::PeerLinks;
 use node::shares::{Account, Resource};
 use node::{Applied, AuditRecord, ClientId, Outbox, State};
-use raft::{Message, NodeId};
+use raft::{Index, Message, NodeId};
 use slotmap::{Key, KeyData, SlotMap};
 use wire::{FrameBuffer, PeerFrame, Purpose, Reply, WriteOutcome, Written};
 
@@ -47,6 +47,9 @@ pub(crate) struct Network {
     pub(crate) retries: Vec<ConnectionKey>,
     /// The time added to timeouts while the cluster is slow, from `Node::extra_timeout_us`.
     pub(crate) extra_timeout: Duration,
+    /// The highest position in a response to an HTTP write. A follower forwards such replies before
+    /// it has applied their entries, and clients name them as the `since` of their next write.
+    pub(crate) written_position: Index,
     /// Memory of connections that are not authenticated.
     pub(crate) unauthenticated_bytes: usize,
     pub(crate) unauthenticated_bytes_max: usize,
@@ -138,6 +141,7 @@ impl Network {
             trace,
             audit: None,
             extra_timeout: Duration::ZERO,
+            written_position: Index(0),
             now,
         }
     }
@@ -600,6 +604,9 @@ impl Outbox for Network {
             Some(exchange) => {
                 if exchange.retries(reply, self.extra_timeout, self.now) {
                     return self.retries.push(key);
+                }
+                if let Reply::Written(written) | Reply::Transacted { written, .. } = reply {
+                    self.written_position = self.written_position.max(written.position);
                 }
                 exchange.reply(reply, output);
                 client.limit_collected_list(output.buffer());
