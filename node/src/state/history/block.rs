@@ -96,7 +96,7 @@ impl Block {
         self.long_value = record.long_value.map(Value::to_shared);
     }
 
-    /// Returns the record of a change. A wall time can fall after a compaction, so numbers may wrap.
+    /// Returns the record of a change. Its numbers may wrap, since a compaction can set times back.
     #[inline(always)]
     fn encode<'a>(&self, change: &Change<'a>) -> NewRecord<'a> {
         let mut head = Head { bytes: [0; HEAD_LEN_MAX], len: 0 };
