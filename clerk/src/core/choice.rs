@@ -90,6 +90,7 @@ impl Core {
         self.with_request(number, |pending| {
             pending.phase = Phase::Joining(id);
             pending.joining_until_us = until_us.unwrap_or(u64::MAX);
+            pending.joined.insert(id);
         });
     }
 }

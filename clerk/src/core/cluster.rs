@@ -69,12 +69,19 @@ impl Core {
         // The first endpoint is another name of a member, so the missing ones may be, too.
         let may_be_aliases =
             !is_listed(first) && agreeing_count + missing.len() <= welcome.members.len();
+        // An earlier endpoint was only slower to greet, and nothing suggests that it is a member.
+        let is_pending = |id: &ServerId| {
+            self.servers.get(*id).link.awaited().is_some_and(|awaited| !awaited.is_skipped)
+        };
+        let has_overtaken =
+            is_listed(first) && missing.iter().any(|id| *id < first && is_pending(id));
         // The more likely the missing endpoints are another cluster, the longer the wait.
         let until_us = since_us
             + match missing.len().cmp(&agreeing_count) {
                 _ if welcome.has_foreign_peers => self.timeouts.connect_max_us,
                 Ordering::Greater => self.timeouts.connect_max_us,
                 Ordering::Equal if !may_be_aliases => self.timeouts.connect_us,
+                _ if has_overtaken => self.timeouts.connect_us,
                 _ => self.servers.get(first).latency.timeout_us(since_us, MINORITY_WAIT_US),
             };
         match missing.first().filter(|_| self.now_us < until_us) {

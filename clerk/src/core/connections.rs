@@ -76,7 +76,10 @@ impl Core {
         let server = self.servers.get_mut(id);
         let Some(PendingConnection { since_us, .. }) = server.link.awaited() else { return };
         for pending in self.requests.values() {
-            if pending.depends_on(id) || pending.reasons.contains_key(&id) {
+            if pending.depends_on(id)
+                || pending.joined.contains(&id)
+                || pending.reasons.contains_key(&id)
+            {
                 self.latency.record(self.now_us, self.now_us - since_us);
                 if !pending.request.is_bound() {
                     return server.latency.record(self.now_us, self.now_us - since_us);
@@ -168,6 +171,7 @@ impl Core {
             self.take_welcome(id);
         }
         for (number, pending) in &mut self.requests {
+            pending.joined.remove(&id);
             // A request may have dialled several servers, and any greeting may decide the cluster.
             if matches!(pending.phase, Phase::Joining(_)) {
                 pending.phase = Phase::Choosing;
@@ -182,14 +186,17 @@ impl Core {
         self.servers.leader = self.servers.leader.or(leader);
     }
 
-    /// Makes all requests that wait for this server try another one.
+    /// Makes all requests that wait for this server try another one. Those that have gone on to
+    /// another already only note the failure.
     pub(super) fn go_elsewhere(&mut self, id: ServerId, reason: &Reason) {
-        for (number, pending) in
-            self.requests.iter_mut().filter(|(_, pending)| pending.depends_on(id))
-        {
-            pending.failed_at(id, reason.clone());
-            pending.phase = Phase::Choosing;
-            self.choosing.insert(*number);
+        for (number, pending) in &mut self.requests {
+            if pending.joined.remove(&id) || pending.depends_on(id) {
+                pending.failed_at(id, reason.clone());
+            }
+            if pending.depends_on(id) {
+                pending.phase = Phase::Choosing;
+                self.choosing.insert(*number);
+            }
         }
     }
 

@@ -34,6 +34,9 @@ pub(super) struct PendingRequest {
     pub(super) phase: Phase,
     /// The time at which the request stops waiting for a connection, and chooses a server again.
     pub(super) joining_until_us: u64,
+    /// The servers for whose new connections the request has waited. It may have gone on to others,
+    /// but must still learn if one fails.
+    pub(super) joined: BTreeSet<ServerId>,
     /// The time since which the request has waited for other endpoints to say which cluster they
     /// belong to.
     pub(super) compares_since_us: Option<u64>,
@@ -102,6 +105,7 @@ impl PendingRequest {
             resumed: None,
             phase: Phase::Choosing,
             joining_until_us: u64::MAX,
+            joined: BTreeSet::new(),
             compares_since_us: None,
             attempts: BTreeMap::new(),
             lost: false,

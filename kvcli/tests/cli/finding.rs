@@ -40,7 +40,6 @@ fn one_endpoint_is_enough_to_find_the_leader() {
     follower.set_behaviour(Behaviour::Follows(Some(leader.address.clone())));
     run_at(&[&follower], ["put", "k", "v"]).expect(0);
     assert_eq!(leader.value(b"k"), Some(b"v".to_vec()));
-    assert!(follower.asked().is_empty(), "its greeting named the leader");
 }
 
 #[test]

@@ -8,6 +8,12 @@ const ENDPOINTS: [&str; 3] = ["n1:1", "n2:1", "n3:1"];
 fn at_lone_copy() -> (Script, RequestNumber, ConnectionId) {
     let mut script = Script::new(&ENDPOINTS);
     let number = script.submit(put("k"));
+    let n1 = script.accept("n1:1");
+    greet_as_lone_copy(&mut script, n1);
+    (script, number, n1)
+}
+
+fn greet_as_lone_copy(script: &mut Script, connection: ConnectionId) {
     let mut bytes = Vec::new();
     let welcome = wire::Welcome {
         origin: wire::Origin::Known(9),
@@ -21,9 +27,20 @@ fn at_lone_copy() -> (Script, RequestNumber, ConnectionId) {
         version: String::new(),
     };
     wire::encode_welcome(&welcome, &mut bytes);
-    let n1 = script.accept("n1:1");
-    script.bytes(n1, &bytes);
-    (script, number, n1)
+    script.bytes(connection, &bytes);
+}
+
+#[test]
+fn a_slow_first_endpoint_is_awaited_if_the_others_do_not_list_it() {
+    let mut script = Script::new(&["old:1", "n2:1", "n3:1"]);
+    let number = script.submit(put("k"));
+    let old = script.accept("old:1");
+    script.pass(25 * MS);
+    script.welcome("n2:1", Some(2));
+    script.pass(100 * MS);
+    greet_as_lone_copy(&mut script, old);
+    script.welcome("n3:1", Some(2));
+    assert!(matches!(script.outcome(number), Err(ClerkError::Refused { .. })));
 }
 
 #[test]

@@ -50,6 +50,17 @@ fn a_request_takes_the_first_of_the_endpoints_that_greets_it() {
 }
 
 #[test]
+fn a_refusal_counts_although_the_request_has_dialled_the_next_endpoint_meanwhile() {
+    let mut script = Script::new(&["n1:1", "n2:1"]);
+    let number = script.submit(put("k"));
+    for (ms, address) in [(30, "n1:1"), (25, "n2:1")] {
+        script.pass(ms * MS);
+        refuse_with(&mut script, address, RefusedReason::WrongCluster);
+    }
+    assert!(matches!(script.outcome(number), Err(ClerkError::Refused { .. })));
+}
+
+#[test]
 fn a_read_is_sent_to_any_connected_node() {
     let mut script = Script::new(&["n1:1"]);
     let number = script.submit(get("k"));
