@@ -585,7 +585,7 @@ mod tests {
             let mut slices = 1;
             loop {
                 assert_eq!(state.last_applied().index.next(), index);
-                state.keyspace.work.allow(100 * CHANGE_WORK);
+                state.keyspace.work.allow(100 * crate::work::DELETE_WORK);
                 match state.apply(index, &entry).unwrap() {
                     Some(applied) => return (slices, applied.change, state.keyspace.key_count()),
                     None => assert_reads_panic(&mut state),

@@ -135,8 +135,8 @@ impl History {
         self.retention.wall_ms
     }
 
-    /// Returns the size that counts towards the history's limit. It is more than the memory of the
-    /// changes, and than their length in a snapshot.
+    /// Returns the size that counts towards the history's limit. It is more than the length of the
+    /// changes in a snapshot, and usually more than their memory.
     pub(crate) fn bytes(&self) -> u64 {
         self.recent.bytes() + self.older_bytes()
     }

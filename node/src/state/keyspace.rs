@@ -639,9 +639,11 @@ impl Keyspace {
     ) -> u64 {
         let key_sums = KeySums::of(key);
         let new = self.map.write(key, |old| {
-            // A replaced value displaces as many bytes in the history. An append replaces nothing.
-            let replaced = old.filter(|_| kind != ChangeKind::Append);
-            self.work.add(CHANGE_WORK + replaced.map_or(0, |old| old.value.len()) + added.len());
+            // A replaced value displaces as many bytes in the history. An append replaces nothing,
+            // and only now and then moves its value.
+            let moved = old
+                .filter(|old| kind != ChangeKind::Append || old.value.must_move_for(added.len()));
+            self.work.add(CHANGE_WORK + moved.map_or(0, |old| old.value.len()) + added.len());
             if let Some(old) = old {
                 self.work.add(self.views.before_write(key, old.plain()));
                 self.slots_digest =

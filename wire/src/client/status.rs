@@ -379,7 +379,7 @@ impl fmt::Display for AwaitedSnapshot {
 
 impl HistoryStatus {
     /// Returns how many bytes a change of `key` that overwrites the value `replaced` counts towards
-    /// the key history's size limit. It is an upper estimate of the change's memory. The formula is
+    /// the key history's size limit. It is a high estimate of the change's memory. The formula is
     /// part of the format, because all nodes must drop the same changes.
     pub fn change_bytes(key: &[u8], replaced: &[u8]) -> u64 {
         (256 + 2 * key.len() + replaced.len()) as u64

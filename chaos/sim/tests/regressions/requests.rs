@@ -82,13 +82,14 @@ fn applying_a_backlog_for_a_whole_second_causes_no_election() {
     let began_ms = cluster.now_ms();
     cluster.lose(|_, _, frame| is_append(frame));
     cluster.write(leader, &Op::put(b"k", &vec![1; 1 << 20]));
-    let appends = [(); 1_000].map(|()| cluster.write(leader, &Op::append(b"k", b"+")));
+    // Each must read the whole value to find that it is no number.
+    let writes = [(); 1_000].map(|()| cluster.write(leader, &Op::incr(b"k", 1)));
     cluster.run_for_ms(20);
     lose_nothing(&mut cluster);
-    assert!(cluster.run_until(5_000, |cluster| cluster.reply(appends[999]).is_some()));
+    assert!(cluster.run_until(5_000, |cluster| cluster.reply(writes[999]).is_some()));
     let took_ms = cluster.now_ms() - began_ms;
     cluster.run_for_ms(2_000);
     assert_eq!(cluster.term(leader), term);
-    assert!(appends.iter().all(|append| matches!(cluster.reply(*append), Some(Reply::Written(_)))));
+    assert!(writes.iter().all(|write| matches!(cluster.reply(*write), Some(Reply::Written(_)))));
     assert!(took_ms >= 1_000, "work takes virtual time");
 }

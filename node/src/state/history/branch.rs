@@ -128,9 +128,9 @@ impl Branch {
 
     fn split_if_large(&mut self, leaf_bytes: u64) {
         if leaf_bytes < self.changes.bytes() && !self.is_key && self.prefix.len() < PREFIX_LEN_MAX {
-            for change in std::mem::take(&mut self.changes).skip_early(|_| false) {
-                self.add_to_child(&change, leaf_bytes);
-            }
+            // Popping frees each block at once, which matters if the children split as well.
+            let mut changes = std::mem::take(&mut self.changes);
+            while changes.pop(|change| self.add_to_child(change, leaf_bytes)).is_some() {}
             self.update_total();
         }
     }

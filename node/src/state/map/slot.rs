@@ -48,6 +48,11 @@ impl<'a> Value<'a> {
         self.len() > PACKED_LEN_MAX
     }
 
+    /// Returns whether the value is long, and must move to make room for `added_len` more bytes.
+    pub(crate) fn must_move_for(self, added_len: usize) -> bool {
+        matches!(self, Value::Shared(bytes) if bytes.capacity() < bytes.len() + added_len)
+    }
+
     /// Returns the value in an allocation of its own. It is copied only if it has none yet.
     pub(crate) fn to_shared(self) -> Rc<Vec<u8>> {
         match self {

@@ -134,7 +134,7 @@ fn a_long_value_moves_from_the_map_into_the_history_without_a_copy() {
 }
 
 #[test]
-fn an_append_is_charged_for_what_it_adds_unless_a_scan_needs_a_copy_of_the_value() {
+fn an_append_is_charged_for_what_it_adds_unless_the_value_must_be_copied() {
     let mut log = Log::new(1 << 30);
     let work_of_append = |log: &mut Log| {
         let before = log.state.keyspace.work.done();
@@ -144,9 +144,10 @@ fn an_append_is_charged_for_what_it_adds_unless_a_scan_needs_a_copy_of_the_value
     log.put("k", "short");
     let of_short = work_of_append(&mut log);
     log.put("k", vec![0; 1_000_000]);
+    assert_eq!(work_of_append(&mut log), of_short + 1_000_000, "the first must make room");
     assert_eq!(work_of_append(&mut log), of_short);
     let last = log.last();
     log.state.keyspace.open_view(last, b"", None);
-    assert_eq!(work_of_append(&mut log), of_short + 1_000_004);
+    assert_eq!(work_of_append(&mut log), of_short + 1_000_008);
     assert_eq!(work_of_append(&mut log), of_short);
 }
