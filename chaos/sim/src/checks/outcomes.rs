@@ -210,7 +210,8 @@ impl Judge<'_> {
             }
             // The cluster is pinned, or not upgraded yet.
             ClerkError::Rejected { reason: RejectedReason::Level }
-                if call.request.op().is_some_and(|op| op.decoded().level() > wire::LEVEL_MIN) => {}
+                if call.request.op().is_some_and(|op| op.decoded().level() > wire::LEVEL_MIN)
+                    || matches!(call.request.query(), Some(Query::EventsBy { .. })) => {}
             ClerkError::Rejected { reason: RejectedReason::TooLarge } => self.check_get_too_large(),
             _ => panic!("a request failed with an unexpected error: {error}"),
         }

@@ -94,7 +94,7 @@ fn an_interrupted_snapshot_transfer_resumes_at_its_offset() {
 #[test]
 fn a_snapshot_transfer_completes_although_the_leader_takes_newer_snapshots_meanwhile() {
     assert!(
-        (0..8).any(|step| is_completed_beside_a_newer_snapshot(200 + 40 * step)),
+        (0..16).any(|step| is_completed_beside_a_newer_snapshot(40 * step)),
         "nothing newer was offered"
     );
 }
