@@ -123,10 +123,10 @@ fn metrics_report_roles_writes_syncs_elections_and_follower_lag() {
         return;
     }
     let mut cluster = start_calm();
-    for number in 0..10 {
-        cluster.kvcli(["append", "k", &number.to_string()]).expect_code(0);
-    }
     let (leader, follower) = cluster.leader_and_follower();
+    for number in 0..10 {
+        cluster.kvcli_at([leader], ["append", "k", &number.to_string()]).expect_code(0);
+    }
     let metrics = |number| get(&cluster, number, "/metrics").body;
     let value = |text: &str, sample: &str| {
         let line = text
