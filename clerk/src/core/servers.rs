@@ -98,6 +98,7 @@ impl Server {
         self.link.awaited().map(|_| self.dialled_us + CONNECT_ALONE_US)
     }
 
+    /// Returns whether a connection is pending, and requests no longer wait for it alone.
     pub(super) fn is_slow(&self, now_us: u64) -> bool {
         self.slow_at_us().is_some_and(|at_us| at_us <= now_us)
     }
