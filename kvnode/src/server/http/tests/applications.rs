@@ -438,8 +438,9 @@ fn a_time_in_a_url_means_what_it_says_or_is_refused() {
 #[test]
 fn a_since_that_the_node_has_reported_for_a_write_is_not_checked_with_a_read() {
     let mut host = Host::start();
-    host.ask("PUT /kv/k");
-    assert_eq!(host.server.network.written_position, host.applied());
+    let answer = host.ask("PUT /kv/k");
+    let position = host.server.network.written_position.0;
+    assert!(answer.head.contains(&format!("Kvraft-Position: {position}\r\n")), "{answer:?}");
     // As at a follower, which forwards a reply before it has applied the entry.
     host.server.network.written_position = Index(1_000);
     let statuses = [1_001, 1_000]
