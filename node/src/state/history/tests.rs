@@ -1,8 +1,12 @@
 //! Tests of the key history, which apply log entries to a state. The simulator compares random
 //! reads and transactions with a model.
 
+mod imports; // keys from another store
 mod packing; // blocks, memory and work
+mod transactions; // their conditions and reads
+mod trimming; // what a full history drops
 mod users; // who has made a change
+mod watches; // the changes that they get
 
 use raft::{EntryHeader, EntryKind, Term};
 use wire::limits::ENDED_PER_ENTRY_MAX;
@@ -147,6 +151,20 @@ impl Log {
         loading.push(content).unwrap();
         Log { state: loading.finish(self.state.position).unwrap().bounded(self.bounds), ..*self }
     }
+
+    /// Returns a log at level 7 whose positions are above `SOURCE`.
+    fn at_level_7() -> Log {
+        let mut log = Log::new(64 << 20);
+        log.state.level.level = wire::LEVEL_0_5;
+        while log.last() < Index(20) {
+            log.apply(&Command::Expire);
+        }
+        log
+    }
+
+    fn change_count(&self, since: Index) -> Option<usize> {
+        self.changes(since, PLENTY).ok().map(|(_, changes)| changes.len())
+    }
 }
 
 /// The outcome of a transaction whose compares have held, and that has changed keys.
@@ -257,17 +275,6 @@ fn the_digests_and_the_snapshot_of_a_full_history_match_their_pinned_values() {
 }
 
 #[test]
-fn a_full_history_drops_its_oldest_changes_and_reports_them_as_gone() {
-    let mut log = Log::new(10_000);
-    log.fill("k", 100);
-    let Gone(oldest) = log.changes(Index(1), PLENTY).unwrap_err();
-    let kept = log.changes(oldest, PLENTY).unwrap().1.len();
-    assert!((7_500 / (256 + 12)..=10_000 / (256 + 12)).contains(&kept), "{kept}");
-    assert_eq!(log.count("", oldest.prev()), Err(Gone(oldest)));
-    assert_eq!(log.count("", oldest), Ok(100 - kept));
-}
-
-#[test]
 fn an_append_does_not_copy_the_old_value_into_the_history() {
     let mut log = Log::new(1 << 20);
     let first = log.put("k", vec![1; 500_000]);
@@ -278,150 +285,6 @@ fn an_append_does_not_copy_the_old_value_into_the_history() {
     assert_eq!(log.changes(first, PLENTY).unwrap().1[0].value, b"+", "nor does a watch");
     let [then] = &log.read(RangeRead::key("k"), Index(first.0 + 7)).unwrap()[..] else { panic!() };
     assert_eq!((then.value.len(), then.created, then.writes), (500_007, first, 8));
-}
-
-#[test]
-fn a_delete_larger_than_the_history_evicts_no_changes_of_other_prefixes() {
-    let mut log = Log::new(100_000);
-    log.fill("large/", 1_000);
-    let before = log.fill("small/", 10);
-    log.write(OwnedOp::delete_prefix(b"small/").borrow().unwrap());
-    let deleted = log.write(OwnedOp::delete_prefix(b"large/").borrow().unwrap());
-    assert_eq!(
-        (deleted.outcome, log.count("small/", before)),
-        (decided(1_000, false, deleted), Ok(10))
-    );
-    for prefix in ["", "large/", "large/00007"] {
-        assert_eq!(log.count(prefix, before), Err(Gone(deleted.position)), "{prefix}");
-    }
-}
-
-#[test]
-#[ignore = "full tier"]
-fn a_rarely_written_prefix_keeps_its_history_however_the_busy_keys_are_named() {
-    let names: [fn(u64) -> String; 6] = [
-        |_| "svc".into(),
-        |n| format!("bench/{n:08}"),
-        |n| format!("{:x}", mix(n)),
-        |n| format!("svc/{}/{:x}", ["conf", "configs"][usize::from(n % 2 == 0)], mix(n)),
-        |n| format!("svc/config{}", ["", "0"][usize::from(n % 2 == 0)]),
-        |n| format!("{}{}", "s".repeat(usize::try_from(n % 300).unwrap()), mix(n)),
-    ];
-    for name in names {
-        let mut log = Log::new(4 << 20);
-        let before = log.fill("svc/config/", 10);
-        log.write(OwnedOp::delete_prefix(b"svc/config/").borrow().unwrap());
-        let start = log.last();
-        for n in 0..15_000 {
-            assert!(start < log.put(&name(n), [0; 100]));
-        }
-        assert!(log.count("", start).is_err() && log.history().bytes() <= 4 << 20);
-        let content = log.snapshot_content(StateEncoder::begin);
-        assert_eq!(log.loaded(&content).count("svc/config/", before), Ok(10), "{}", name(7));
-    }
-}
-
-#[test]
-fn a_prefix_that_becomes_busy_does_not_evict_the_history_of_its_neighbours() {
-    let mut log = Log::new(1 << 20);
-    log.fill("tenant", 20_000);
-    for _ in 0..5_000 {
-        assert!(Index(0) < log.put("other", ""));
-    }
-    let before = log.last();
-    log.fill("tenant00123/", 10_000);
-    assert!(log.count("tenant00123", before).is_err());
-    assert_eq!(["tenant00122", "tenant00124"].map(|key| log.count(key, before)), [Ok(1), Ok(1)]);
-}
-
-#[test]
-fn a_key_among_busy_neighbours_is_readable_back_to_its_own_last_dropped_change() {
-    let mut log = Log::new(10_000);
-    let written = log.put("k00050x", "old");
-    log.fill("k", 1_000);
-    log.put("k00050x", "new");
-    let read = |at| log.read(RangeRead::key("k00050x"), at).map(|found| found[0].value.clone());
-    assert_eq!([written.prev(), written].map(read), [Err(Gone(written)), Ok(b"old".to_vec())]);
-}
-
-#[test]
-fn trimming_drops_only_changes_past_the_age_limit_and_is_spread_over_many_entries() {
-    let mut log = Log::with(Bounds { old_history_bytes: 1 << 20, ..Bounds::default() });
-    let before = log.put("quiet", "1");
-    log.put("quiet", "2");
-    log.fill("k", 10_000);
-    assert_eq!((log.trim(), log.count("", before)), (0, Ok(1)));
-    log.write(Op::History(HistoryOp::SetAge { age_ms: 10 }));
-    assert!(log.trim() > 100);
-    assert!((900_000..=1 << 20).contains(&log.history().bytes()));
-    assert!(log.count("k", before).is_err() && !log.history().status(log.wall_ms).is_short);
-    assert_eq!(log.read(RangeRead::prefix("q"), before).unwrap()[0].value, b"1");
-    log.write(Op::History(HistoryOp::Compact { position: log.last().0, keep_changes: false }));
-    assert_eq!((log.trim() > 10, log.history().bytes()), (true, 0));
-}
-
-#[test]
-fn a_watch_of_a_quiet_prefix_does_not_scan_the_changes_of_other_keys() {
-    let mut log = Log::new(64 << 20);
-    let since = log.fill("quiet/", 3);
-    for op in
-        [Op::delete(b"quiet/00000"), Op::append(b"quiet/00001", b"+"), Op::put(b"quiet/", b"")]
-    {
-        log.fill("busy/", 2_000);
-        log.write(op);
-    }
-    let read = EventsRead::watch(RangeRead::prefix("quiet/"), since, 0);
-    let page =
-        log.state.keyspace.events(&read, None, log.now(), &mut Allowance { steps: 100, ..PLENTY });
-    let kinds = page.unwrap().events.iter().map(|event| event.kind).collect_vec();
-    assert_eq!(kinds, [ChangeKind::Delete, ChangeKind::Append, ChangeKind::Put]);
-}
-
-#[test]
-fn a_watch_of_one_key_does_not_scan_all_changes_of_a_large_delete() {
-    let mut log = Log::new(64 << 20);
-    let read = EventsRead::watch(RangeRead::key("k01000"), log.fill("k", 2_000), 0);
-    let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
-    let page =
-        log.state.keyspace.events(&read, None, log.now(), &mut Allowance { steps: 100, ..PLENTY });
-    assert_eq!(page.map(|page| (page.position, page.events.len())), Ok((deleted, 1)));
-}
-
-#[test]
-fn earlier_deletes_do_not_count_towards_the_read_limit_of_a_transaction() {
-    let mut log = Log::new(64 << 20);
-    log.fill("q/", 2_000);
-    log.write(OwnedOp::delete_prefix(b"q/").borrow().unwrap());
-    let put = Step::Write { key: b"seen", write: Write::put(b"") };
-    let txn = steps([vec![put], vec![Step::Read(RangeRead::prefix("q/")); 500]].concat());
-    let written = log.txn(&txn);
-    assert_eq!(log.state.keyspace.reads_of(&txn, written).0.map(|pages| pages.len()), Some(500));
-}
-
-#[test]
-fn a_transaction_that_overflows_the_history_gets_read_results_but_an_altered_retry_gets_none() {
-    let mut log = Log::new(10_000);
-    log.fill("k", 100);
-    let txn = |prefix| {
-        let read = Step::Read(RangeRead::prefix(prefix));
-        steps(vec![read.clone(), Step::DeleteRange { from: b"k00001", to: None }, read])
-    };
-    let written = log.txn(&txn("k"));
-    let counts = |prefix| {
-        let pages = log.state.keyspace.reads_of(&txn(prefix), written).0?;
-        Some(pages.iter().map(|page| page.count).collect_vec())
-    };
-    assert_eq!(["k", "k0000"].map(counts), [Some(vec![100, 1]), None]);
-}
-
-#[test]
-fn a_transaction_that_overflows_the_history_keeps_its_read_results_after_later_ones() {
-    let mut log = Log::new(10_000);
-    log.put("k", [0; 20_000]);
-    let write = Step::Write { key: b"k", write: Write::put(b"short") };
-    let txn = steps(vec![write, Step::Read(RangeRead::key("k"))]);
-    let [first, ..] = [(); 9].map(|()| log.txn(&txn));
-    assert_eq!(log.state.keyspace.reads_of(&txn, first).0.unwrap()[0].records[0].value, b"short");
 }
 
 #[test]
@@ -441,20 +304,6 @@ fn a_read_of_the_past_does_not_scan_every_later_delete_of_its_key() {
 }
 
 #[test]
-fn trimming_a_deep_prefix_tree_drops_many_changes_in_each_descent() {
-    let mut tree = Branch::of_prefix(b"", None);
-    for (len, byte) in (0..50).cartesian_product(1..=255) {
-        let key = [vec![0; len], vec![byte]].concat();
-        let at = Moment::default();
-        tree.add(&Change::new(0, at, 0, ChangeKind::Put, &key, None), 0);
-    }
-    let mut counts = [0; 2];
-    tree.clone().drop_busiest(0, 0, &mut |_| counts[0] += 1);
-    tree.drop_up_to(1, Index(0), &mut |_| counts[1] += 1);
-    assert!(counts.iter().all(|count| (100..1_000).contains(count)), "{counts:?}");
-}
-
-#[test]
 fn a_read_by_time_of_an_unchanged_key_resolves_to_the_position_of_the_last_compaction() {
     let mut log = Log::new(100_000);
     log.put("quiet", "1");
@@ -464,35 +313,6 @@ fn a_read_by_time_of_an_unchanged_key_resolves_to_the_position_of_the_last_compa
     let wall_ms = log.wall_ms;
     log.fill("k", 1_000);
     assert_eq!(log.state.keyspace.position_at(KeyRange::of(&keys), wall_ms), Ok(position));
-}
-
-#[test]
-fn revoking_a_lease_with_large_values_keeps_the_history_of_other_keys() {
-    let mut log = Log::new(100_000);
-    let before = log.put("other", "1");
-    let lease =
-        LeaseId::granted_at(log.write(Op::Lease(LeaseOp::Grant { ttl_ms: 1_000 })).position);
-    for key in [b"leased1", b"leased2"] {
-        log.write(Op::put_leased(key, &[0; 60_000], lease.into()));
-    }
-    log.write(Op::Lease(LeaseOp::Revoke { lease }));
-    let content = log.snapshot_content(StateEncoder::begin);
-    assert_eq!(log.loaded(&content).count("other", before), Ok(1));
-}
-
-#[test]
-fn a_check_that_a_key_stayed_absent_fails_if_it_was_created_and_deleted_meanwhile() {
-    let mut log = Log::new(1 << 20);
-    let positions = [log.put("k", "v").prev(), log.write(Op::delete(b"k")).position];
-    let outcomes = positions.map(|since| {
-        let mut transaction = wire::TxnBuilder::default();
-        transaction.check(b"k", wire::Condition::AbsentSince(since));
-        log.write(transaction.build().borrow().unwrap()).outcome
-    });
-    assert!(matches!(
-        outcomes,
-        [WriteOutcome::CheckFailed { check: 0, .. }, WriteOutcome::Decided { .. }]
-    ));
 }
 
 #[test]
@@ -549,136 +369,6 @@ fn timestamps_of_changes_never_decrease_unless_the_whole_history_is_compacted() 
     log.put("k", "");
     assert_eq!(log.history().wall_ms(), 3_000);
     assert!(log.state.keyspace.position_at(KeyRange::ALL, 1_999).is_err());
-}
-
-#[test]
-fn a_watch_advances_past_a_log_entry_only_once_it_has_all_changes_of_that_entry() {
-    let mut log = Log::new(64 << 20);
-    let before = log.fill("k", 5);
-    let deleted = log.write(OwnedOp::delete_prefix(b"k").borrow().unwrap()).position;
-    for (bytes, expected) in [(1, (before, 1)), (PLENTY.bytes, (deleted, 5))] {
-        let (position, changes) = log.changes(before, Allowance { bytes, ..PLENTY }).unwrap();
-        assert_eq!((position, changes.len()), expected);
-    }
-}
-
-#[test]
-fn all_keys_of_a_lease_are_deleted_at_one_position_whose_events_span_several_pages() {
-    const COUNT: usize = 3 * ENDED_PER_ENTRY_MAX;
-    for is_revoked in [false, true] {
-        let mut log = Log::new(1 << 20);
-        let lease = LeaseId(std::num::NonZeroU64::MAX);
-        let outcomes =
-            [0, 1].map(|_| log.write(Op::Lease(LeaseOp::GrantAs { lease, ttl_ms: 1_000 })).outcome);
-        assert_eq!(outcomes, [WriteOutcome::Done, WriteOutcome::LeaseExists]);
-        for key in (0..COUNT).map(usize::to_be_bytes) {
-            log.write(Op::put_leased(&key, b"v", lease.into()));
-        }
-        while log.state.keyspace.key_count() == COUNT as u64 {
-            log.write(if is_revoked {
-                Op::Lease(LeaseOp::Revoke { lease })
-            } else {
-                Op::delete(b"none")
-            });
-        }
-        let mut read = EventsRead { since: Some(log.last().prev()), ..EventsRead::default() };
-        let mut keys = Vec::new();
-        while read.since < Some(log.last()) {
-            let page = log
-                .state
-                .keyspace
-                .events(&read, None, log.now(), &mut Allowance { bytes: 999, ..PLENTY })
-                .unwrap();
-            assert!(page.events.len() < 10);
-            keys.extend(page.events.iter().map(|event| event.key().to_vec()));
-            read = read.after(&page);
-        }
-        assert_eq!(keys, (0..COUNT).map(usize::to_be_bytes).collect_vec());
-    }
-}
-
-#[test]
-fn with_a_history_size_of_0_watches_work_but_snapshots_and_digests_omit_the_history() {
-    let mut log = Log::new(1 << 20);
-    let budget = |bytes| Op::History(HistoryOp::SetBudget { bytes });
-    let since = log.write(budget(0)).position;
-    for _ in 0..100 {
-        assert!(since < log.put("k", [0; 100]));
-    }
-    let content = log.snapshot_content(StateEncoder::begin);
-    let mut restarted = log.loaded(&content);
-    assert!(content.len() < 1_000 && restarted.changes(since, PLENTY).is_err());
-    assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 100);
-    let since = log.last();
-    for log in [&mut log, &mut restarted] {
-        log.txn(&steps(vec![
-            Step::Read(RangeRead::default().at(since)),
-            Step::DeleteRange { from: b"", to: None },
-        ]));
-        log.write(budget(4 << 20));
-        log.put("k", "last");
-    }
-    assert_eq!(
-        log.snapshot_content(StateEncoder::begin),
-        restarted.snapshot_content(StateEncoder::begin)
-    );
-    assert_eq!(log.changes(since, PLENTY).unwrap().1.len(), 1);
-}
-
-#[test]
-fn a_transactions_read_results_stay_the_same_until_the_history_drops_them() {
-    let mut log = Log::new(10_000);
-    log.put("a", "1");
-    let read = || Step::Read(RangeRead::default());
-    let put = Step::Write { key: b"b", write: Write::put(b"2") };
-    let delete = Step::DeleteRange { from: b"a", to: Some(b"b") };
-    let txn = steps(vec![read(), put, read(), delete, read()]);
-    let written = log.txn(&txn);
-    assert_eq!(written.outcome, decided(1, true, written));
-    let values = |log: &Log| {
-        let pages = log.state.keyspace.reads_of(&txn, written).0?.into_iter();
-        Some(
-            pages
-                .map(|page| page.records.iter().map(|record| record.value.escape_ascii()).join(""))
-                .join(" "),
-        )
-    };
-    for key in ["a", "b", "c", "d"] {
-        assert_eq!(values(&log).as_deref(), Some("1 12 2"));
-        log.put(key, "later");
-    }
-    log.txn(&steps(vec![read()])); // the reads of the last one are kept beside the history
-    log.fill("k", 100);
-    assert_eq!(values(&log), None);
-}
-
-#[test]
-fn a_transaction_that_examines_or_returns_too_much_changes_nothing() {
-    let mut log = Log::new(1 << 20);
-    log.fill("k", 1_000);
-    let value = vec![0; 1 << 20];
-    let put = |value| Step::Write { key: b"new", write: Write::put(value) };
-    let all = Compare::Range {
-        from: b"",
-        to: None,
-        relation: Relation::Equal,
-        operand: Operand::Writes(1),
-    };
-    let many = |step, count| steps([vec![put(&value)], vec![step; count]].concat());
-    for txn in [
-        Txn { compares: vec![all; 200], then: vec![put(b"")], otherwise: vec![put(b"")] },
-        many(Step::Read(RangeRead { limit: Some(0), count: true, ..RangeRead::prefix("k") }), 200),
-        many(Step::Read(RangeRead::key("new")), 2),
-        many(Step::Nested(Txn::default()), 64),
-    ] {
-        assert!(matches!(
-            log.txn(&txn).outcome,
-            WriteOutcome::Failed { error: WriteError::TooLarge, .. }
-        ));
-        assert_eq!(log.state.get(b"new"), None);
-    }
-    let deleted = log.txn(&steps(vec![Step::DeleteRange { from: b"k", to: None }; 2]));
-    assert_eq!(deleted.outcome, decided(1_000, false, deleted));
 }
 
 #[test]
@@ -799,170 +489,4 @@ fn the_jumps_of_the_clock_are_in_snapshots_whatever_the_budget_but_in_no_backup(
     }
     let content = log.snapshot_content(StateEncoder::begin_backup);
     assert_eq!(log.loaded(&content).history().clocks.error_ms(1_000), 0);
-}
-
-/// The last revision of the store that the tests import.
-const SOURCE: Index = Index(5);
-
-impl Log {
-    /// Returns a log at level 7 whose positions are above `SOURCE`.
-    fn at_level_7() -> Log {
-        let mut log = Log::new(64 << 20);
-        log.state.level.level = wire::LEVEL_0_5;
-        while log.last() < Index(20) {
-            log.apply(&Command::Expire);
-        }
-        log
-    }
-
-    fn import(&mut self, key: &str) -> Index {
-        let key = key.as_bytes();
-        let created = Index(2);
-        let modified = Index(4);
-        let op = ImportOp::Key { key, value: b"theirs", lease: None, created, modified, writes: 3 };
-        self.write(Op::Import(op)).position
-    }
-
-    fn finish_import(&mut self, has_other_keys: bool) {
-        let last = SOURCE.next();
-        let position = self.last();
-        let revisions = ImportedRevisions { first: SOURCE, last, position, has_other_keys };
-        assert_eq!(self.write(Op::Import(ImportOp::Finish(revisions))).outcome, WriteOutcome::Done);
-    }
-
-    fn change_count(&self, since: Index) -> Option<usize> {
-        self.changes(since, PLENTY).ok().map(|(_, changes)| changes.len())
-    }
-}
-
-#[test]
-fn an_imported_key_keeps_its_revisions_and_later_writes_count_on_from_them() {
-    let mut log = Log::at_level_7();
-    let revisions = |log: &Log| log.state.get(b"k").map(|k| (k.created.0, k.modified.0, k.writes));
-    log.put("k", "ours");
-    log.import("k");
-    assert_eq!(revisions(&log), Some((2, 4, 3)));
-    let position = log.put("k", "new");
-    assert_eq!(revisions(&log), Some((2, position.0, 4)));
-}
-
-#[test]
-fn an_import_of_a_revision_that_is_not_below_its_own_position_changes_nothing() {
-    let mut log = Log::at_level_7();
-    let modified = log.last().next();
-    let op =
-        ImportOp::Key { key: b"k", value: b"", lease: None, created: SOURCE, modified, writes: 1 };
-    assert_eq!(log.write(Op::Import(op)).outcome, WriteError::NoSuchPosition.into());
-    assert_eq!(log.state.get(b"k"), None);
-}
-
-#[test]
-fn readers_of_an_imported_store_go_on_from_its_last_revision_and_all_others_must_read_again() {
-    let mut log = Log::at_level_7();
-    let before = log.last();
-    log.import("a");
-    log.import("b");
-    assert_eq!([SOURCE, before].map(|since| log.change_count(since)), [None; 2]);
-    log.finish_import(false);
-    log.write(Op::delete(b"a"));
-    let content = log.snapshot_content(StateEncoder::begin);
-    for log in [log.loaded(&content), log] {
-        let counts = [4, 5, 6, 7, before.0].map(|since| log.change_count(Index(since)));
-        assert_eq!(counts, [None, Some(1), Some(1), None, None]);
-        assert_eq!(log.count("", SOURCE), Ok(2));
-    }
-}
-
-#[test]
-fn readers_of_an_imported_store_must_read_again_if_their_range_has_other_keys() {
-    let mut log = Log::at_level_7();
-    log.put("ours", "v");
-    log.import("theirs");
-    log.finish_import(true);
-    assert_eq!(log.count("theirs", SOURCE), Ok(1));
-    assert_eq!(log.change_count(SOURCE), None);
-}
-
-#[test]
-fn an_imported_key_has_changed_for_a_client_that_read_the_cluster_before_the_import() {
-    let mut log = Log::at_level_7();
-    let before = log.put("k", "ours");
-    log.import("k");
-    for _ in 0..3 {
-        log.apply(&Command::Expire);
-    }
-    log.finish_import(false);
-    let after = log.history().revision();
-    for (read_at, is_unchanged) in [(SOURCE, true), (before, false), (after, true)] {
-        let range = |relation, bound| Compare::Range {
-            from: b"k",
-            to: None,
-            relation,
-            operand: Operand::Modified(bound),
-        };
-        let condition = wire::Condition::UnchangedSince(read_at);
-        for (compare, expected) in [
-            (Compare::Key { key: b"k", condition }, is_unchanged),
-            (range(Relation::Less, read_at.0 + 1), is_unchanged),
-            (range(Relation::Greater, read_at.0), !is_unchanged),
-        ] {
-            let otherwise = vec![Step::Read(RangeRead::prefix("k"))];
-            let txn = Txn { compares: vec![compare], then: Vec::new(), otherwise };
-            let outcome = log.txn(&txn).outcome;
-            let has_held = matches!(outcome, WriteOutcome::Decided { branches: 1, .. });
-            assert_eq!(has_held, expected, "{txn:?}: {outcome:?}");
-        }
-    }
-}
-
-#[test]
-fn a_watch_that_is_far_behind_does_not_miss_an_imported_key() {
-    let mut log = Log::at_level_7();
-    let since = log.import("imported").prev();
-    log.fill("k", 2 * FEW_CHANGES);
-    let read = EventsRead::watch(RangeRead::key("imported"), since, 0);
-    let page = log.state.keyspace.events(&read, None, log.now(), &mut { PLENTY }).unwrap();
-    assert_eq!(page.events.len(), 1);
-}
-
-#[test]
-fn a_snapshot_that_is_under_way_has_none_of_the_keys_that_are_imported_meanwhile() {
-    let mut log = Log::at_level_7();
-    log.put("replaced", "ours");
-    let expected = log.snapshot_content(StateEncoder::begin);
-    let mut encoder = StateEncoder::begin(&mut log.state);
-    for key in ["new", "replaced", "rewritten"].repeat(2) {
-        log.import(key);
-    }
-    log.put("rewritten", "again");
-    let mut content = Vec::new();
-    while encoder.slice(&mut log.state, 500, &mut content) == SliceStatus::More {}
-    assert_eq!(content, expected);
-}
-
-#[test]
-fn from_level_7_a_watch_goes_on_from_a_revision_that_was_read_just_before_or_after_a_compaction() {
-    for level in [wire::LEVEL_0_4, wire::LEVEL_0_5] {
-        let mut log = Log::at_level_7();
-        log.state.level.level = level;
-        log.put("k", "secret");
-        let before = log.put("k", "v");
-        log.apply(&Command::Expire);
-        log.write(Op::History(HistoryOp::Compact { position: log.last().0, keep_changes: false }));
-        let after = log.history().revision();
-        log.put("k", "new");
-        let counts = [before, after.prev(), after].map(|since| log.change_count(since));
-        assert_eq!(counts, [(level == wire::LEVEL_0_5).then_some(1); 3]);
-        assert_eq!(log.change_count(before.prev()), None);
-    }
-}
-
-#[test]
-fn a_restarted_node_without_a_saved_history_serves_a_watch_from_the_current_revision() {
-    let mut log = Log::at_level_7();
-    log.write(Op::History(HistoryOp::SetBudget { bytes: 0 }));
-    let revision = log.put("k", "v");
-    log.apply(&Command::Expire);
-    let content = log.snapshot_content(StateEncoder::begin);
-    assert_eq!(log.loaded(&content).change_count(revision), Some(0));
 }
