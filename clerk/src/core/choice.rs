@@ -31,9 +31,7 @@ impl Core {
             if self.now_us < attempt.sent_us + timeout_us
                 || self.servers.has_spoken_since(id, self.now_us - timeout_us)
             {
-                self.with_request(number, |pending| pending.tried.insert(id));
-                self.choosing.insert(number);
-                return;
+                return self.pass_over(number, id, None);
             }
             self.servers.get_mut(id).failed_requests += 1;
             self.drop_server(id, Reason::NoReply);
@@ -56,10 +54,7 @@ impl Core {
             (Link::Down, Some(Failure { at_us, reason }))
                 if !reason.is_silence() && self.now_us < at_us + redial_us =>
             {
-                let reason = reason.clone();
-                self.with_request(number, |pending| pending.failed_at(id, reason));
-                self.choosing.insert(number);
-                return;
+                return self.pass_over(number, id, Some(reason.clone()));
             }
             // The machine may be dead, or unreachable from here for ever. Requests wait for it only
             // once.
@@ -75,14 +70,10 @@ impl Core {
                 if let Some(PendingConnection { reason, .. }) =
                     link.awaited().filter(|awaited| awaited.is_skipped)
                 {
-                    self.with_request(number, |pending| pending.failed_at(id, reason));
-                    self.choosing.insert(number);
-                    return;
+                    return self.pass_over(number, id, Some(reason));
                 }
                 if must_hurry {
-                    self.with_request(number, |pending| pending.tried.insert(id));
-                    self.choosing.insert(number);
-                    return;
+                    return self.pass_over(number, id, None);
                 }
             }
         }
@@ -92,6 +83,15 @@ impl Core {
             pending.joining_until_us = until_us.unwrap_or(u64::MAX);
             pending.joined.insert(id);
         });
+    }
+
+    /// Lets a request choose again, without the server `id`. `failure` is what to report of it.
+    fn pass_over(&mut self, number: RequestNumber, id: ServerId, failure: Option<Reason>) {
+        self.with_request(number, |pending| match failure {
+            Some(reason) => pending.failed_at(id, reason),
+            None => _ = pending.tried.insert(id),
+        });
+        self.choosing.insert(number);
     }
 }
 
