@@ -25,8 +25,8 @@ use crate::state::map::slot::{Slot, Value};
 
 /// The maximum length of a block's records, unless it has only one. A freed block is long enough
 /// that most of its pages go back to the system. Tests use less, to cross many boundaries.
-const BLOCK_LEN_MAX: usize = if cfg!(test) { 2 << 10 } else { 32 << 10 };
-const _: () = assert!(BLOCK_LEN_MAX < 1 << 16, "the start of a record has 16 bits");
+const BLOCK_LEN_MAX: usize = if cfg!(test) { 2 << 10 } else { 64 << 10 };
+const _: () = assert!(BLOCK_LEN_MAX <= 1 << 16, "the start of a record has 16 bits");
 
 /// A full block keeps spare memory up to its length divided by this number.
 const SPARE_PARTS: usize = 16;
