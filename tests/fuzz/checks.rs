@@ -136,8 +136,10 @@ pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
             }
         }
         let frame_len_max = FRAME_HEADER_LEN + body_len_max;
-        let held_len_max =
-            (2 * pending_len_max).max(READ_BUFFER_KEPT_LEN).min(frame_len_max.max(READ_BUFFER_LEN));
+        let growth = if pending_len_max < READ_BUFFER_KEPT_LEN { 2 } else { 16 };
+        let held_len_max = (growth * pending_len_max)
+            .max(READ_BUFFER_KEPT_LEN)
+            .min(frame_len_max.max(READ_BUFFER_LEN));
         assert!(
             buffer.allocated_len() <= held_len_max,
             "{} bytes held, {held_len_max} allowed",

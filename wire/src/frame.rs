@@ -49,6 +49,9 @@ const KIND_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
 /// allocation.
 const SHORT_FRAME_LEN: usize = 128;
 
+/// The largest factor by which a buffer grows at once. Each growth may copy all that has arrived.
+const GROWTH_MAX: usize = 16;
+
 /// A frame with a correct checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
@@ -145,9 +148,10 @@ pub(crate) fn encode_kind_and_body(out: &mut Vec<u8>, kind_and_body: impl FnOnce
 /// # Ok::<(), FrameError>(())
 /// ```
 ///
-/// Its memory is proportional to the bytes that have arrived, whatever length a header claims: it
-/// doubles when full, up to the largest allowed frame, and shrinks again after a large frame. Each
-/// byte is moved a constant number of times, however many reads a frame takes.
+/// Its memory is proportional to the bytes that have arrived, whatever length a header claims. It
+/// doubles when full, until a good part of a long frame has arrived. Then it grows to the length of
+/// that frame, and shrinks again after it. Each byte is moved a constant number of times, however
+/// many reads a frame takes.
 #[derive(Debug)]
 pub struct FrameBuffer {
     /// The buffer's memory, in which `start..end` was read and not yet consumed.
@@ -159,6 +163,8 @@ pub struct FrameBuffer {
     kept_len: usize,
     /// The number of bytes of a skipped frame that have yet to arrive.
     skipped_len: usize,
+    /// The length of the frame that `next` has last found incomplete, or 0 once that is consumed.
+    awaited_len: usize,
 }
 
 impl FrameBuffer {
@@ -171,6 +177,7 @@ impl FrameBuffer {
             body_len_max,
             kept_len: READ_BUFFER_KEPT_LEN,
             skipped_len: 0,
+            awaited_len: 0,
         }
     }
 
@@ -207,6 +214,11 @@ impl FrameBuffer {
     pub fn push(&mut self, bytes: &[u8]) {
         self.move_to_front();
         self.bytes.truncate(self.end);
+        if self.bytes.capacity() < self.end + bytes.len()
+            && let Some(len) = self.len_for_long_frame()
+        {
+            self.bytes.reserve_exact(len.max(self.end + bytes.len()) - self.end);
+        }
         self.bytes.extend_from_slice(bytes);
         self.end = self.bytes.len();
         self.drop_skipped();
@@ -225,6 +237,7 @@ impl FrameBuffer {
     pub fn skip_incomplete(&mut self) {
         if let Some((len, _)) = self.incomplete() {
             self.skipped_len = len;
+            self.awaited_len = 0;
             self.drop_skipped();
         }
     }
@@ -268,8 +281,10 @@ impl FrameBuffer {
         }
         let frame_len = FRAME_HEADER_LEN + len;
         if pending.len() < frame_len {
+            self.awaited_len = frame_len;
             return Ok(None);
         }
+        self.awaited_len = 0;
         let found = LE::read_u32(&header[CHECKSUM_OFFSET..]);
         let computed = crc32c(&pending[KIND_OFFSET..frame_len]);
         if found != computed {
@@ -346,10 +361,17 @@ impl FrameBuffer {
         // connection needs fewer reads.
         if self.end == self.bytes.len() || (was_full && self.bytes.len() < READ_BUFFER_KEPT_LEN) {
             let len_max = (FRAME_HEADER_LEN + self.body_len_max).max(READ_BUFFER_LEN);
-            let len = (self.bytes.len() * 2).clamp(READ_BUFFER_LEN, len_max).max(self.bytes.len());
+            let doubled = (self.bytes.len() * 2).clamp(READ_BUFFER_LEN, len_max);
+            let len = self.len_for_long_frame().unwrap_or(doubled).max(self.bytes.len());
             self.bytes.reserve_exact(len - self.bytes.len());
             self.bytes.resize(len, 0);
         }
+    }
+
+    /// Returns the length to grow to if a good part of a long frame has arrived, but not all.
+    fn len_for_long_frame(&self) -> Option<usize> {
+        let has_good_part = (READ_BUFFER_KEPT_LEN..self.awaited_len).contains(&self.pending_len());
+        has_good_part.then(|| self.awaited_len.min(GROWTH_MAX * self.pending_len()))
     }
 
     /// Moves the unconsumed bytes to the front of the buffer, dropping the consumed ones.
@@ -630,8 +652,28 @@ mod tests {
         assert_eq!(buffer.next().unwrap().unwrap().body, &large[FRAME_HEADER_LEN..]);
         places.dedup();
         sizes.dedup();
-        assert_eq!(sizes, [16 << 10, 32 << 10, 64 << 10, 128 << 10, 256 << 10, 512 << 10]);
+        assert_eq!(sizes, [16 << 10, 32 << 10, 64 << 10, 128 << 10, large.len()]);
         assert!(places.len() <= sizes.len(), "{} moves", places.len());
+    }
+
+    #[test]
+    fn a_long_frame_gets_exactly_its_memory_after_an_eighth_of_a_megabyte() {
+        let large = frame(Kind::Reply, &vec![1; 1 << 20]);
+        for is_pushed in [false, true] {
+            let mut buffer = FrameBuffer::new(FRAME_BODY_LEN_MAX);
+            for piece in large.chunks(READ_BUFFER_LEN) {
+                assert_eq!(buffer.next(), Ok(None));
+                if is_pushed {
+                    buffer.push(piece);
+                } else {
+                    assert!(feed(&mut buffer, piece).is_empty());
+                }
+                let is_early = buffer.pending_len() <= 128 << 10;
+                let expected = if is_early { 0..=128 << 10 } else { large.len()..=large.len() };
+                assert!(expected.contains(&buffer.allocated_len()), "{}", buffer.allocated_len());
+            }
+            assert_eq!(buffer.next().unwrap().unwrap().body, &large[FRAME_HEADER_LEN..]);
+        }
     }
 
     #[test]

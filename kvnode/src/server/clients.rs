@@ -172,7 +172,7 @@ fn refuse_unless_reserved(connection: &mut Connection) -> bool {
     let Some(request_id) = body.first_chunk().copied().map(u64::from_le_bytes) else {
         return false;
     };
-    // The buffer doubles as it grows.
+    // The buffer may double as it grows.
     if client.reserve_input(len.next_power_of_two()) {
         return false;
     }
