@@ -322,14 +322,11 @@ pub(crate) enum ReadStatus {
 
 impl Connection {
     pub(crate) fn new(
-        mut stream: Stream,
+        stream: Stream,
         remote: SocketAddr,
         accepted_by: Option<ListenerKind>,
         state: ConnectionState,
     ) -> Connection {
-        if let ConnectionState::Dialled { purpose, .. } = state {
-            stream.size_for(purpose);
-        }
         Connection {
             stream,
             remote,

@@ -110,12 +110,9 @@ pub(crate) const HTTP_IDLE_SESSIONS_MAX: usize = 4096;
 /// The interval of keep-alive lines on an idle HTTP watch. They detect disconnected clients.
 pub(crate) const HTTP_WATCH_MS: u32 = 15_000;
 
-/// Capacity that an output buffer keeps once it is empty.
-pub(crate) const OUTPUT_KEPT_LEN: usize = 256 << 10;
-
-/// The buffer capacity that a peer connection for log entries keeps while it is empty. A new buffer
-/// for each long append would cost a page fault every 4 KiB.
-pub(crate) const ENTRIES_KEPT_LEN: usize = 2 << 20;
+/// The most capacity that an empty buffer of a connection keeps, for up to a second. A new buffer
+/// for each long message would cost copies as it grows, and a page fault every 4 KiB.
+pub(crate) const BUFFER_KEPT_LEN: usize = 4 << 20;
 
 /// The timeout for a greeting to arrive. After a refusal the connection stays open for as long, so
 /// that the other side can read the reason.

@@ -424,15 +424,13 @@ impl Network {
         }
     }
 
-    /// Frees the empty buffers of clients and the spare capacity of queues.
+    /// Frees the empty buffers of connections and the spare capacity of queues.
     pub(crate) fn release_buffers(&mut self) {
         self.client_queues.release();
         self.awaiting_capacity.shrink_to(QUEUE_CAPACITY_KEPT);
         let keys: Vec<ConnectionKey> = self.connections.keys().collect();
         for key in keys {
-            if let Some(connection) = self.connections.get_mut(key)
-                && matches!(connection.state, ConnectionState::Client(_))
-            {
+            if let Some(connection) = self.connections.get_mut(key) {
                 connection.stream.release();
                 self.update_usage(key);
             }

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 use tls::Socket;
-use wire::{FrameBuffer, Purpose};
+use wire::FrameBuffer;
 
 use super::compact_json;
-use super::limits::{ENTRIES_KEPT_LEN, OUTPUT_KEPT_LEN};
+use super::limits::BUFFER_KEPT_LEN;
 
 /// How many bytes of compact JSON are expanded for one write.
 const EXPANDED_AT_ONCE_LEN: usize = 16 << 10;
@@ -63,7 +63,8 @@ impl std::fmt::Display for StreamEnd {
 
 impl Stream {
     pub(crate) fn new(socket: Socket<TcpStream>, body_len_max: usize) -> Stream {
-        let input = FrameBuffer::new(body_len_max);
+        let mut input = FrameBuffer::new(body_len_max);
+        input.set_kept_len(BUFFER_KEPT_LEN);
         Stream {
             socket,
             input,
@@ -100,14 +101,6 @@ impl Stream {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(StreamEnd::Error(error)),
             }
-        }
-    }
-
-    /// Lets a connection between two nodes keep larger buffers if it carries log entries.
-    pub(crate) fn size_for(&mut self, purpose: Purpose) {
-        if purpose == Purpose::Entries {
-            self.input.set_kept_len(ENTRIES_KEPT_LEN);
-            self.output.kept_len = Some(ENTRIES_KEPT_LEN);
         }
     }
 
@@ -152,8 +145,6 @@ pub(crate) struct Output {
     waiting_since: Option<Instant>,
     /// Whether the socket was full, and the poll has not reported it as writable since.
     blocked: bool,
-    /// The capacity that the buffer keeps when it is empty. `None` means `OUTPUT_KEPT_LEN`.
-    kept_len: Option<usize>,
 }
 
 impl Output {
@@ -216,7 +207,7 @@ impl Output {
         if self.is_empty() {
             self.waiting_since = None;
             self.bytes.clear();
-            self.bytes.shrink_to(self.kept_len.unwrap_or(OUTPUT_KEPT_LEN));
+            self.bytes.shrink_to(BUFFER_KEPT_LEN);
             self.sent = 0;
         } else {
             if count > 0 || self.waiting_since.is_none() {
@@ -367,6 +358,17 @@ mod tests {
         let mut output = Output::default();
         output.buffer().resize(8 << 20, 0);
         output.send(&mut Sink { taken: Vec::new(), capacity: usize::MAX }, Instant::now()).unwrap();
-        assert!(output.buffer().capacity() <= OUTPUT_KEPT_LEN);
+        assert!(output.buffer().capacity() <= BUFFER_KEPT_LEN);
+    }
+
+    #[test]
+    fn the_memory_of_the_longest_value_is_kept_for_the_next_reply_until_it_is_released() {
+        let mut output = Output::default();
+        output.buffer().resize(wire::limits::VALUE_LEN_MAX + 100, 0);
+        let allocated_len = output.allocated_len();
+        output.send(&mut Sink { taken: Vec::new(), capacity: usize::MAX }, Instant::now()).unwrap();
+        assert_eq!(output.allocated_len(), allocated_len);
+        output.release();
+        assert_eq!(output.allocated_len(), 0);
     }
 }

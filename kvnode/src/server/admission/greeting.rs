@@ -188,9 +188,6 @@ impl Server {
         answer: impl FnOnce(&mut Vec<u8>),
     ) {
         if let Some(connection) = self.network.get_mut(key) {
-            if let ConnectionState::Peer { purpose, .. } = state {
-                connection.stream.size_for(purpose);
-            }
             connection.state = state;
             connection.greeting_slot = None;
             connection.stream.input.set_body_len_max(FRAME_BODY_LEN_MAX);
