@@ -4,6 +4,7 @@
 //! each, and the caller decides whose turn it is.
 
 mod compaction; // snapshots and compaction
+mod deferred; // a save that waits for the next segment
 mod promised; // term, vote and reach in `promised`
 mod reading; // entries and snapshots that are read back
 mod reindex; // finds the retained entries again after a start
@@ -14,6 +15,7 @@ pub(crate) mod scrub; // finds damage while the node runs
 use std::collections::VecDeque;
 use std::io;
 
+use deferred::DeferredSave;
 use promised::Recorded;
 use raft::{
     CoverageMarks, EntryHeader, EntryId, EntryMeta, HardState, Incarnation, Index, Save, SaveId,
@@ -166,19 +168,6 @@ pub struct Store {
     coverage: CoverageMarks,
 }
 
-/// A save of log entries that is postponed until the next segment file is ready. To the caller it
-/// looks like a slow sync.
-#[derive(Debug)]
-struct DeferredSave {
-    save: Save,
-    entries_len: u64,
-    found_disk_full: bool,
-    /// A copy of the save's entries, since others may be staged in their place meanwhile.
-    entries: Cache,
-    /// The first staged entry that is not part of this save, and so remains unsaved after it.
-    restaged: Option<Index>,
-}
-
 impl Store {
     /// Opens a log created by `init`: reads all of it, repairs its end after a crash, and makes
     /// that durable.
@@ -327,14 +316,14 @@ impl Store {
             "entry {index} staged behind {}",
             self.last_index()
         );
-        self.cache.put(index, parts);
-        self.unsaved = Some(self.unsaved.map_or(index, |first| first.min(index)));
         if let Some(waiting) = &mut self.waiting {
             if waiting.found_disk_full {
                 self.coverage.mark("entries arrive while a save waits for disk space");
             }
-            waiting.restaged = Some(waiting.restaged.map_or(index, |first| first.min(index)));
+            waiting.make_way(index, &self.cache);
         }
+        self.cache.put(index, parts);
+        self.unsaved = Some(self.unsaved.map_or(index, |first| first.min(index)));
         self.cache.shrink(self.cache_bytes, self.first_kept());
     }
 
@@ -386,10 +375,6 @@ impl Store {
             self.write_save(save)?;
             return Ok(self.status_of_save());
         }
-        let mut entries = Cache::default();
-        for entry in &save.entries {
-            entries.put(entry.index, self.cache.get(entry.index).as_slice());
-        }
         let restaged = save
             .entries
             .last()
@@ -399,7 +384,7 @@ impl Store {
             save: save.clone(),
             entries_len,
             found_disk_full: self.no_space,
-            entries,
+            replaced: None,
             restaged,
         });
         Ok(SaveStatus::Pending)
@@ -645,8 +630,7 @@ impl Store {
     /// Starts to write a batch into the current segment, which must have room for it. A batch that
     /// installs a snapshot is left to `follow_up`.
     fn put_batch(&mut self, fields: &BatchFields, entry_count: usize) -> Result<(), StoreError> {
-        // A deferred save has its own copy of its entries.
-        let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
+        let source = DeferredSave::source(self.waiting.as_ref(), &self.cache);
         let last_index = Index(fields.first_index.0 + entry_count as u64 - 1);
         let body_len = batch::body_len(
             source.range(fields.first_index, last_index).map_or(0, <[u8]>::len) as u64,
@@ -692,7 +676,7 @@ impl Store {
         }
         self.terms.truncate(fields.first_index);
         let mut offset = self.used + batch::BATCH_HEADER_LEN as u64;
-        let source = self.waiting.as_ref().map_or(&self.cache, |waiting| &waiting.entries);
+        let source = DeferredSave::source(self.waiting.as_ref(), &self.cache);
         for index in (fields.first_index.0..).take(entry_count) {
             let encoded = source.get(Index(index)).expect("it was staged, and is not saved yet");
             self.places.push_back(Place::new(name, offset, encoded));
