@@ -194,33 +194,32 @@ impl SnapshotEncoder {
 
     /// Adds content, and appends complete chunks to `out`.
     pub fn push(&mut self, mut content: &[u8], out: &mut Vec<u8>) {
-        while !content.is_empty() {
-            if self.pending.len() == SNAPSHOT_CHUNK_LEN {
-                self.chunk(0, out);
-            }
-            let (now, later) =
-                content.split_at(content.len().min(SNAPSHOT_CHUNK_LEN - self.pending.len()));
-            self.pending.extend_from_slice(now);
+        while SNAPSHOT_CHUNK_LEN < self.pending.len() + content.len() {
+            let (now, later) = content.split_at(SNAPSHOT_CHUNK_LEN - self.pending.len());
+            self.chunk(now, 0, out);
             content = later;
         }
+        self.pending.extend_from_slice(content);
     }
 
     /// Appends the last chunk to `out`, which completes the file.
     pub fn finish(mut self, out: &mut Vec<u8>) {
-        self.chunk(LAST_CHUNK, out);
+        self.chunk(&[], LAST_CHUNK, out);
     }
 
-    fn chunk(&mut self, flag: u32, out: &mut Vec<u8>) {
+    /// Appends a chunk of the pending content and `more` to `out`.
+    fn chunk(&mut self, more: &[u8], flag: u32, out: &mut Vec<u8>) {
         if self.offset == 0 {
             out.extend_from_slice(&encode_header(self.cluster_id, &self.meta));
             self.offset = SNAPSHOT_HEADER_LEN as u64;
         }
-        let body_len = u32::try_from(self.pending.len()).expect("at most SNAPSHOT_CHUNK_LEN");
-        let len_field = body_len | flag;
+        let body_len = self.pending.len() + more.len();
+        let len_field = u32::try_from(body_len).expect("at most SNAPSHOT_CHUNK_LEN") | flag;
         let crc = chunk_crc(self.cluster_id, self.meta.last, self.offset, len_field, &self.pending);
-        out.extend([len_field, crc].into_iter().flat_map(u32::to_le_bytes));
+        out.extend([len_field, crc32c_append(crc, more)].into_iter().flat_map(u32::to_le_bytes));
         out.extend_from_slice(&self.pending);
-        self.offset += (CHUNK_HEADER_LEN + self.pending.len()) as u64;
+        out.extend_from_slice(more);
+        self.offset += (CHUNK_HEADER_LEN + body_len) as u64;
         self.pending.clear();
     }
 }
