@@ -4,8 +4,13 @@
 /// (`UNSAVED_BYTES_MAX`) and one more append while another save is running; the rest is reserve.
 pub const BATCH_BODY_LEN_MAX: u32 = 32 << 20;
 /// Smallest segment, in bytes: each batch takes two blocks, and each new segment some syncs. The
-/// first segment has this length, so that `init` is fast.
+/// first segment is not much longer, so that `init` is fast.
 pub const SEGMENT_LEN_MIN: u64 = 64 << 10;
+/// The bytes by which a node's first segment is longer than that of the node before it. They hold
+/// four short batches, which take longer than a switch to the next segment.
+pub const STAGGER_LEN: u64 = 32 << 10;
+/// The number of nodes with consecutive ids whose first segments differ in length.
+pub const STAGGERED_NODES: u64 = 5;
 /// Largest segment, in bytes. It must hold the largest batch, and recovery reads a whole segment
 /// into memory.
 pub const SEGMENT_LEN_MAX: u64 = 64 << 20;

@@ -132,7 +132,7 @@ fn create_log(
     first_entry: Option<&[u8]>,
 ) -> io::Result<Promised> {
     let salt = Salt::derive(identity.disk_id, 0);
-    let header = SegmentHeader::shortest(identity.cluster_id, SegmentName::FIRST, salt);
+    let header = SegmentHeader::first(identity.cluster_id, identity.node, salt);
     let segment = Segment::create(disk, header, beginning)?;
     let is_sole_voter = identity.members.iter().map(|member| member.id).eq([identity.node]);
     let mut promised = Promised {

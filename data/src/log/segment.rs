@@ -27,7 +27,7 @@
 use std::{fmt, io};
 
 use crc32c::{crc32c, crc32c_append};
-use raft::ClusterId;
+use raft::{ClusterId, NodeId};
 
 use crate::checksum::BatchLocation;
 use crate::disk::{
@@ -37,6 +37,7 @@ use crate::error::Damage;
 use crate::header::{FILE_HEADER_LEN, FileHeader};
 use crate::limits::{
     BLOCK_LEN, READ_LEN_MAX, SEGMENT_GROWTH_MAX, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN, SEQUENCE_MAX,
+    STAGGER_LEN, STAGGERED_NODES,
 };
 use crate::log::batch::{self, BatchFields};
 use crate::log::salt::Salt;
@@ -69,7 +70,16 @@ pub(crate) enum HeaderError {
 }
 
 impl SegmentHeader {
-    /// Returns the header of a segment of the minimum length, with which a new log begins.
+    /// Returns the header of the segment with which the log of a new node begins.
+    ///
+    /// Its length depends on the node. Members save the same batches, so with equal segments all
+    /// would switch to the next at once, and no majority could save meanwhile.
+    pub(crate) fn first(cluster_id: ClusterId, node: NodeId, salt: Salt) -> SegmentHeader {
+        let size = SEGMENT_LEN_MIN + node.0.wrapping_sub(1) % STAGGERED_NODES * STAGGER_LEN;
+        SegmentHeader { size, ..SegmentHeader::shortest(cluster_id, SegmentName::FIRST, salt) }
+    }
+
+    /// Returns the header of a segment of the minimum length.
     pub(crate) fn shortest(cluster_id: ClusterId, name: SegmentName, salt: Salt) -> SegmentHeader {
         SegmentHeader { cluster_id, name, size: SEGMENT_LEN_MIN, salt, is_recycled: false }
     }
@@ -422,6 +432,23 @@ mod tests {
         for (log_bytes_max, expected) in sizes {
             assert_eq!(segment_len(log_bytes_max), expected, "{log_bytes_max}");
         }
+    }
+
+    #[test]
+    fn five_new_nodes_that_save_the_same_batches_never_switch_segments_together() {
+        let mut switches = Vec::new();
+        for node in (1..=5).map(NodeId) {
+            let mut len = SegmentHeader::first(ClusterId(7), node, Salt::new(0)).size;
+            let mut batch_count = 0;
+            for _ in 0..10 {
+                batch_count += (len - SEGMENT_START_LEN) / batch::padded_len(300);
+                switches.push(batch_count);
+                len = next_segment_len(16 << 20, len);
+            }
+        }
+        switches.sort_unstable();
+        // A switch takes three syncs.
+        assert!(switches.is_sorted_by(|one, next| one + 3 < *next), "{switches:?}");
     }
 
     #[test]
