@@ -36,6 +36,8 @@ pub(crate) struct Job {
     etcd: Option<String>,
     #[serde(default)]
     hangs: bool,
+    #[serde(default)]
+    summary: bool,
 }
 
 /// The size of the jobs' input.
@@ -99,7 +101,7 @@ impl Jobs {
             let time = run(script);
             signal(SIGCONT).transpose()?;
             let row = input.row(&format!("{}{suffix}", job.name));
-            let row = Row { has_rival: job.etcd.is_some(), ..row };
+            let row = Row { has_rival: job.etcd.is_some(), in_summary: job.summary, ..row };
             trial.record(row, time?.as_secs_f64() * 1e3 / f64::from(count));
         }
         Ok(())

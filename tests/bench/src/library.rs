@@ -40,7 +40,8 @@ pub(crate) async fn run(trial: &mut Trial<'_, '_>, input: Input) -> Result<()> {
     trial.seconds /= 8.0;
     let value = vec![b'v'; input.value_len as usize];
     for (name, rival, call) in CALLS {
-        let row = Row { has_rival: rival.is_some(), ..input.row(&format!("Rust: {name}")) };
+        let row = input.row(&format!("Rust: {name}"));
+        let row = Row { has_rival: rival.is_some(), in_summary: rival == Some(Put), ..row };
         let per_second = if trial.cluster.store == Store::Kvraft {
             let clerk = Clerk::new([trial.cluster.entrance().await?], Options::default())?;
             call(&clerk, &value)?;

@@ -100,6 +100,8 @@ impl Report<'_> {
         let stores = &self.options.stores;
         let summary = table(self.rows.iter().filter(|row| row.in_readme), stores, Row::cell);
         replace("README.md", "figures", &format!("{summary}\n{}", self.caption()))?;
+        let features = table(self.rows.iter().filter(|row| row.in_summary), stores, Row::cell);
+        replace(PAGE, "features", &features)?;
         replace(FIGURES, "caption", &self.caption())?;
         for (name, text) in self.sections() {
             let is_on_page = name == "run" || name == marker(Section::SteadyState);

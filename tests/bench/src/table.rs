@@ -107,6 +107,8 @@ pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) unit: Unit,
     pub(crate) in_readme: bool,
+    /// Whether the row is also in the page's short table of features.
+    pub(crate) in_summary: bool,
     /// Whether the other stores are measured as well.
     pub(crate) has_rival: bool,
     /// The row's panel and x value in the charts of throughput against clients, value size, keys
@@ -122,6 +124,7 @@ impl Row {
             name,
             unit,
             in_readme: false,
+            in_summary: false,
             has_rival: true,
             place: None,
             samples: Vec::new(),
