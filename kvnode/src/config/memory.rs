@@ -59,6 +59,9 @@ pub(crate) fn bounds(given: Option<u64>) -> Result<Limits, Failure> {
 pub(crate) struct Releaser {
     /// The largest size of the state since the last release.
     peak_bytes: u64,
+    /// The latest size of the state, and its size when this second began.
+    state_bytes: u64,
+    second_start_bytes: u64,
     /// The most memory that clients have held since the last release.
     clients_peak_bytes: u64,
     /// The most memory that clients have held in this second.
@@ -70,11 +73,12 @@ impl Releaser {
     /// could take longer than an election timeout.
     const STEP_BYTES: u64 = 32 << 20;
 
-    /// The least memory of clients that is worth a release.
-    const CLIENTS_STEP_BYTES: u64 = 2 << 20;
+    /// The least memory that is worth a release.
+    const WORTHWHILE_BYTES: u64 = 2 << 20;
 
     /// Notes the size of the state, and releases memory if it is `STEP_BYTES` below its peak.
     pub(crate) fn follow(&mut self, state_bytes: u64) {
+        self.state_bytes = state_bytes;
         self.peak_bytes = self.peak_bytes.max(state_bytes);
         if state_bytes + Releaser::STEP_BYTES <= self.peak_bytes {
             self.peak_bytes = state_bytes;
@@ -87,15 +91,36 @@ impl Releaser {
         self.clients_recent_bytes = self.clients_recent_bytes.max(bytes);
     }
 
-    /// Releases memory if clients have held much less for a whole second than before. Call it once
-    /// a second.
+    /// Releases memory if the state has finished shrinking, or if clients have held much less for a
+    /// whole second than before. Call it once a second.
     pub(crate) fn end_second(&mut self) {
-        let recent_bytes = std::mem::take(&mut self.clients_recent_bytes);
-        self.clients_peak_bytes = self.clients_peak_bytes.max(recent_bytes);
-        if 2 * recent_bytes + Releaser::CLIENTS_STEP_BYTES <= self.clients_peak_bytes {
-            self.clients_peak_bytes = recent_bytes;
+        if self.take_finished_shrinking() | self.take_fall_of_clients() {
             trim_heap();
         }
+    }
+
+    /// Returns whether the state is well below its peak and has not shrunk in this second, and then
+    /// forgets that peak.
+    fn take_finished_shrinking(&mut self) -> bool {
+        let start_bytes = std::mem::replace(&mut self.second_start_bytes, self.state_bytes);
+        let has_finished = start_bytes <= self.state_bytes
+            && self.state_bytes + Releaser::WORTHWHILE_BYTES <= self.peak_bytes;
+        if has_finished {
+            self.peak_bytes = self.state_bytes;
+        }
+        has_finished
+    }
+
+    /// Returns whether clients have stayed well below their peak in this second, and then forgets
+    /// that peak.
+    fn take_fall_of_clients(&mut self) -> bool {
+        let recent_bytes = std::mem::take(&mut self.clients_recent_bytes);
+        self.clients_peak_bytes = self.clients_peak_bytes.max(recent_bytes);
+        let has_fallen = 2 * recent_bytes + Releaser::WORTHWHILE_BYTES <= self.clients_peak_bytes;
+        if has_fallen {
+            self.clients_peak_bytes = recent_bytes;
+        }
+        has_fallen
     }
 }
 
@@ -123,4 +148,20 @@ fn trim_heap() {
 pub(crate) fn resident() -> Option<u64> {
     let pages = procfs::process::Process::myself().ok()?.statm().ok()?.resident;
     pages.checked_mul(procfs::page_size())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_a_shrunk_state_is_released_once_when_it_stops_shrinking() {
+        let mut releaser = Releaser::default();
+        let mib_each_second = [100, 100, 90, 80, 80, 80, 79, 79];
+        let releases = mib_each_second.map(|mib| {
+            releaser.follow(mib << 20);
+            u8::from(releaser.take_finished_shrinking())
+        });
+        assert_eq!(releases, [0, 0, 0, 0, 1, 0, 0, 0]);
+    }
 }
