@@ -321,7 +321,7 @@ impl Node {
         let Node { state, replica, .. } = self;
         metrics.gauge("keys", "Keys", state.keyspace.key_count());
         let history = self.history_status();
-        metrics.gauge("history_bytes", "Memory for past values", history.bytes);
+        metrics.gauge("history_bytes", "Size of past values, as counted", history.bytes);
         metrics.gauge("history_limit_bytes", "The limit of the history", history.budget_bytes);
         metrics.gauge(
             "history_age_seconds",
