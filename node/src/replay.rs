@@ -15,7 +15,7 @@ use wire::snapshot::Dated;
 use wire::{ChangeKind, Command, EventsRead, KeyEvent, KeyRecord, LEVEL_MAX, RangeRead, User};
 
 use crate::error::{NodeError, TooOld};
-use crate::limits::{Bounds, PAGE_BYTES_MAX, PAGE_STEPS_MAX};
+use crate::limits::{Bounds, PAGE_BYTES_MAX};
 use crate::state::keyspace::past::Allowance;
 use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::state::{Applied, State, payload};
@@ -106,7 +106,7 @@ impl Replay {
         read.since = Some(now.position.prev());
         read.cursor = None;
         loop {
-            let allowance = &mut Allowance { steps: PAGE_STEPS_MAX, bytes: PAGE_BYTES_MAX };
+            let allowance = &mut Allowance::of_page(PAGE_BYTES_MAX);
             let page = self.state.keyspace.events(&read, None, now, allowance).ok()?;
             read = read.after(&page);
             events.extend(page.events);
@@ -137,7 +137,7 @@ impl Replay {
         let keyspace = &self.state.keyspace;
         let mut records = Vec::new();
         loop {
-            let allowance = &mut Allowance { steps: PAGE_STEPS_MAX, bytes: PAGE_BYTES_MAX };
+            let allowance = &mut Allowance::of_page(PAGE_BYTES_MAX);
             let mut page = keyspace.read_at(&range, position, allowance).ok()?;
             keyspace.add_time_left(&mut page, self.state.time_ms());
             records.append(&mut page.records);

@@ -219,7 +219,7 @@ impl Node {
         read: impl FnOnce(&mut Allowance) -> Result<Reply, Gone>,
     ) -> Reply {
         let bytes = self.replica.config.bounds.page_bytes_max.max(1);
-        let mut left = Allowance { steps: PAGE_STEPS_MAX, bytes };
+        let mut left = Allowance::of_page(bytes);
         let reply = read(&mut left);
         self.requests
             .shares

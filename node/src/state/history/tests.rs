@@ -21,7 +21,7 @@ use crate::state::keyspace::past::Allowance;
 use crate::state::snapshot::{Loading, SliceStatus, StateEncoder};
 use crate::{Bounds, State, WriteResult};
 
-const PLENTY: Allowance = Allowance { steps: usize::MAX, bytes: usize::MAX };
+const PLENTY: Allowance = Allowance::of_transaction(usize::MAX, usize::MAX);
 
 /// A state to which a test applies log entries. Each entry takes a millisecond of cluster time, and
 /// a second of wall time.
@@ -301,6 +301,21 @@ fn a_read_of_the_past_does_not_scan_every_later_delete_of_its_key() {
         let page = log.state.keyspace.read_at(&read, first, &mut left).unwrap();
         assert!(page.records[0].value == b"first" && PLENTY.steps - left.steps < 50);
     }
+}
+
+#[test]
+fn a_page_of_the_past_ends_sooner_among_deleted_keys_than_among_live_ones() {
+    let mut log = Log::new(1 << 20);
+    let before = log.put("other", "");
+    let keys = Vec::from_iter((0..200).map(|number| format!("k{number:03}")));
+    let rest = |log: &Log| {
+        let mut left = Allowance { steps: 170, ..Allowance::of_page(usize::MAX) };
+        log.state.keyspace.read_at(&RangeRead::prefix("k"), before, &mut left).unwrap().rest
+    };
+    keys.iter().for_each(|key| _ = log.put(key, ""));
+    assert_eq!(rest(&log), Some(b"k170".to_vec()));
+    keys.iter().for_each(|key| _ = log.write(Op::delete(key.as_bytes())));
+    assert_eq!(rest(&log), Some(b"k010".to_vec()));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::state::map::slot::{KeySums, NewValue, Slot};
 
 /// How much a read may examine to learn that its range has only imported keys. The outcome of a
 /// transaction can depend on it.
-const CHECK_ALLOWANCE: Allowance = Allowance { steps: 32_768, bytes: 1 << 20 };
+const CHECK_ALLOWANCE: Allowance = Allowance::of_transaction(32_768, 1 << 20);
 
 impl Keyspace {
     pub(super) fn import(&mut self, op: ImportOp<'_>) -> Result<WriteOutcome, WriteError> {

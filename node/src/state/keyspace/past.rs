@@ -7,6 +7,7 @@ use wire::snapshot::Dated;
 use wire::{ChangeKind, EventsPage, EventsRead, KeyEvent, KeyRecord, RangePage, RangeRead};
 
 use super::Keyspace;
+use crate::limits::PAGE_STEPS_MAX;
 use crate::state::history::change::{Change, Stamp};
 use crate::state::history::{FEW_CHANGES, Gone};
 use crate::state::map::key::KeyRange;
@@ -41,9 +42,21 @@ struct KeyGeneration<'a> {
 pub(crate) struct Allowance {
     pub(crate) steps: usize,
     pub(crate) bytes: usize,
+    /// The steps for finding a deleted key in the history. The format of transactions counts none.
+    pub(crate) deleted_steps: usize,
 }
 
 impl Allowance {
+    /// Returns the allowance for one page of keys or changes, with results of about `bytes`.
+    pub(crate) const fn of_page(bytes: usize) -> Allowance {
+        Allowance { steps: PAGE_STEPS_MAX, bytes, deleted_steps: RECORD_STEPS }
+    }
+
+    /// Returns an allowance on which the outcome of a transaction may depend.
+    pub(crate) const fn of_transaction(steps: usize, bytes: usize) -> Allowance {
+        Allowance { steps, bytes, deleted_steps: 0 }
+    }
+
     pub(super) fn spend(&mut self, steps: usize, bytes: usize) {
         self.steps = self.steps.saturating_sub(steps);
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -191,6 +204,7 @@ impl Keyspace {
                 time = None;
             }
             allowance.examine(key);
+            allowance.spend(deleted.map_or(0, |_| allowance.deleted_steps), 0);
             let Some(then) = *time.get_or_insert_with(|| time_of(key, allowance)) else { continue };
             if then < Stamp::after(slot.generation.created)
                 || deleted.is_some_and(|deleted| deleted <= then)

@@ -21,7 +21,7 @@ use crate::state::map::key::KeyRange;
 use crate::state::map::slot::Slot;
 use crate::work::{REQUEST_WORK, STEP_WORK};
 
-const ALLOWANCE: Allowance = Allowance { steps: EXAMINED_MAX, bytes: VALUES_LEN_MAX };
+const ALLOWANCE: Allowance = Allowance::of_transaction(EXAMINED_MAX, VALUES_LEN_MAX);
 
 /// The number of keys below which a transaction's range deletes run in the order of its steps. Once
 /// it is reached, the remaining ranges are deleted after all steps.
