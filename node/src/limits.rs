@@ -108,6 +108,10 @@ pub const ENDED_CACHES_MAX: usize = 1_024;
 /// other reads wait for a leader.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
+/// The maximum length of a request that may use the last quarter of its quota, so that long ones
+/// cannot crowd it out.
+pub(crate) const SHORT_REQUEST_LEN_MAX: usize = 16 << 10;
+
 /// The maximum bytes of writes that a leader has proposed and not applied, and of those that wait
 /// for its next save. Further ones are queued, so the renewal of a lease waits behind at most this
 /// much. More would not reach the followers sooner.

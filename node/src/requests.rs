@@ -95,7 +95,7 @@ impl Node {
     ) {
         let account = self.account_of(&caller);
         let (resource, bytes) = memory_of(&request);
-        let has_quota = account.has_quota(resource);
+        let has_quota = account.has_quota_for_request(resource, bytes);
         let hold = account.hold(resource, bytes);
         let is_keyed =
             matches!(request, Request::Write { command } if wire::is_keyed_write(command));

@@ -20,7 +20,7 @@ use strum::EnumCount;
 use crate::limits::{
     AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
     FORWARDED_WRITES_MAX, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, RENEWALS_MAX, SCANS_MAX,
-    WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX, quota,
+    SHORT_REQUEST_LEN_MAX, WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX, quota,
 };
 use crate::work::WorkMeter;
 
@@ -156,6 +156,13 @@ impl Account {
     /// Returns whether the user may take more of a resource.
     pub fn has_quota(&self, resource: Resource) -> bool {
         self.has_quota_of(resource, self.quota(resource))
+    }
+
+    /// Returns whether the user may add a pending request that takes `bytes` of a resource.
+    pub(crate) fn has_quota_for_request(&self, resource: Resource, bytes: usize) -> bool {
+        let quota = self.quota(resource);
+        let reserve = if bytes <= SHORT_REQUEST_LEN_MAX { 0 } else { quota / 4 };
+        self.has_quota_of(resource, quota - reserve)
     }
 
     /// Returns whether the user may take more of a resource of which there is `max` in all.
