@@ -23,6 +23,8 @@ pub(crate) const FIXED_BYTES: usize = (36 << 20) + clerk::internal::ReplyMemory:
 pub(crate) const BUFFER_BYTES_DEFAULT_MAX: usize = 1 << 30;
 /// The memory counted for each connection: the buffers of TLS and HTTP, and the head of a request.
 pub(crate) const CONNECTION_BYTES: usize = 96 << 10;
+/// The interval at which freed memory goes back to the system.
+pub(crate) const RELEASE_EVERY: Duration = Duration::from_secs(2);
 /// The unsent bytes in a socket from which the kernel takes no more. It would otherwise hold 4 MiB
 /// for each client that does not read, which no quota counts, but a control group does.
 pub(crate) const SOCKET_UNSENT_LEN: u32 = 32 << 10;

@@ -32,7 +32,8 @@ use self::unread::{Limited, Unread};
 use crate::gateway::{Gateway, RETRY_PAUSE, Replaced, WithoutLeader};
 use crate::limits::{
     CONNECTION_WINDOW_LEN, HANDSHAKE_MAX, HEAD_LEN_MAX, IDLE_MAX, LISTEN_BACKLOG,
-    NEW_CONNECTIONS_MAX, PROBE_AFTER_S, SOCKET_UNSENT_LEN, STREAM_WINDOW_LEN, STREAMS_MAX,
+    NEW_CONNECTIONS_MAX, PROBE_AFTER_S, RELEASE_EVERY, SOCKET_UNSENT_LEN, STREAM_WINDOW_LEN,
+    STREAMS_MAX,
 };
 use crate::log;
 use crate::options::Options;
@@ -143,6 +144,16 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(LISTEN_BACKLOG)
 }
 
+/// Gives freed memory back to the system, for ever. By itself, the allocator does that only while
+/// it frees more, so an idle gateway would keep the memory of its last burst.
+async fn release_memory() {
+    loop {
+        sleep(RELEASE_EVERY).await;
+        let force = true;
+        mimalloc::collect(force);
+    }
+}
+
 fn http() -> auto::Builder<TokioExecutor> {
     let mut http = auto::Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
@@ -176,6 +187,7 @@ impl Server {
             self.users.poll_tokens(),
             self.gateway.replies.close_unread(),
             self.gateway.events.close_unread(),
+            release_memory(),
             reload
         );
     }

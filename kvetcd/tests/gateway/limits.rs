@@ -52,6 +52,19 @@ fn a_gateway_with_its_least_memory_survives_clients_that_all_read_more_than_that
 }
 
 #[test]
+fn an_idle_gateway_gives_back_the_memory_of_a_large_reply() {
+    let (cluster, gateway) = start_limited("-d 4000000");
+    fill(&cluster, 30, 1_400_000);
+    let memory_kib = |field| tests::process::memory_kib(gateway.process.id(), field);
+    let before = memory_kib("RssAnon:");
+    let mut call = gateway.begin("kv/range", all_keys(json!({})));
+    call.wait_for_bytes();
+    assert!(memory_kib("RssAnon:") > before + 30_000);
+    drop(call);
+    wait_until("the memory is released", WAIT_MAX, || memory_kib("RssAnon:") < before + 20_000);
+}
+
+#[test]
 fn a_gateway_with_its_least_memory_survives_long_events_for_all_its_tokens() {
     let (cluster, gateway) = start_limited("-d 131072");
     let tokens = (0..10).map(|number| {
