@@ -105,12 +105,12 @@ pub const ENDED_CACHES_MAX: usize = 1_024;
 
 /// The memory for pending writes and reads. Keys may be 64 KiB each, so `WAITING_MAX` alone would
 /// allow 4 GiB. Stale reads have a separate limit of the same size, because they must work while
-/// other reads wait for a leader.
+/// other reads wait for a leader, and so have long writes.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum length of a request that may use the last quarter of its quota, so that long ones
-/// cannot crowd it out.
-pub(crate) const SHORT_REQUEST_LEN_MAX: usize = 16 << 10;
+/// The length above which a pending write counts as long. A hundred of the longest would otherwise
+/// leave no memory for any other request.
+pub(crate) const SHORT_WRITE_LEN_MAX: usize = 16 << 10;
 
 /// The maximum bytes of writes that a leader has proposed and not applied, and of those that wait
 /// for its next save. Further ones are queued, so the renewal of a lease waits behind at most this

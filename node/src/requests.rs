@@ -95,7 +95,7 @@ impl Node {
     ) {
         let account = self.account_of(&caller);
         let (resource, bytes) = memory_of(&request);
-        let has_quota = account.has_quota_for_request(resource, bytes);
+        let has_quota = account.has_quota(resource);
         let hold = account.hold(resource, bytes);
         let is_keyed =
             matches!(request, Request::Write { command } if wire::is_keyed_write(command));
@@ -315,6 +315,9 @@ fn memory_of(request: &Request<'_>) -> (Resource, usize) {
             (Resource::LocalReads, 0)
         }
         Request::Write { command } if is_renewal(command) => (Resource::Renewals, 0),
+        Request::Write { command } if limits::SHORT_WRITE_LEN_MAX < command.len() => {
+            (Resource::LongWrites, request.content_len())
+        }
         // The reply to a renewal lacks the TTL, so the gateway reads that with each one.
         Request::Read(Query::LeaseKeys { from: None, .. }) => (Resource::Renewals, 0),
         _ => (Resource::Requests, request.content_len()),

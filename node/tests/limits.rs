@@ -164,7 +164,7 @@ fn writes_during_a_slow_sync_are_queued_up_to_a_limit_and_others_get_busy() {
     node.put(1000, &value);
     node.drive();
     assert!(disk.is_held(), "a save is under way");
-    let offered = (WAITING_BYTES_MAX / 4 * 3 / LONG_VALUE_LEN) as u64 + 9;
+    let offered = (WAITING_BYTES_MAX / LONG_VALUE_LEN) as u64 + 9;
     for number in 1001..1001 + offered {
         node.put(number, &value);
         node.drive();
@@ -564,7 +564,7 @@ fn short_requests_are_served_while_long_writes_get_busy() {
 fn waiting_reads_beyond_the_memory_limit_get_busy_but_stale_reads_still_work() {
     let mut node = SingleNode::new(&FakeDisk::new());
     let key = vec![b'k'; KEY_LEN_MAX];
-    let fit = WAITING_BYTES_MAX / 4 * 3 / KEY_LEN_MAX;
+    let fit = WAITING_BYTES_MAX / KEY_LEN_MAX;
     for number in 0..2 * fit as u64 {
         node.ask(1, number, Request::Read(Query::get(&key)));
     }

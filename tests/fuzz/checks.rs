@@ -107,8 +107,8 @@ pub(crate) fn encode_again(frame: Frame<'_>, out: &mut Vec<u8>) -> Option<bool> 
 }
 
 /// Asserts that a `FrameBuffer` finds the same frames and the same error however `stream` is split
-/// into reads. Its memory must stay within twice the pending bytes, or what an idle buffer may
-/// keep.
+/// into reads. Its memory must stay in proportion to the pending bytes, or within what an idle
+/// buffer may keep.
 pub(crate) fn frames(stream: &[u8], read_lens: &[usize], body_len_max: usize) {
     let (expected, expected_error) = split_whole_stream(stream, body_len_max);
     let mut buffer = FrameBuffer::new(body_len_max);

@@ -157,7 +157,13 @@ impl Server {
     /// Estimates the memory that clients make this node hold.
     pub(crate) fn clients_bytes(&self) -> u64 {
         let common = &self.node.requests.shares.common;
-        let resources = [Resource::Input, Resource::Output, Resource::Requests, Resource::Watches];
+        let resources = [
+            Resource::Input,
+            Resource::Output,
+            Resource::Requests,
+            Resource::LongWrites,
+            Resource::Watches,
+        ];
         resources.into_iter().map(|resource| common.held_by_all(resource) as u64).sum()
     }
 }

@@ -18,7 +18,7 @@ use super::queued::{QueuedWrite, QueuedWrites};
 use super::reads::{WaitingRead, WaitingReads, Wanted};
 use super::request_id::AddressedReply;
 use super::scans::Scans;
-use super::shares::{Account, Resource, Shares, is_within_share};
+use super::shares::{Account, Shares, is_within_share};
 use super::staleness::Staleness;
 use super::watches::Watches;
 use super::withdrawals::Withdrawals;
@@ -242,7 +242,7 @@ fn unshared_bytes(max: u64) -> u64 {
 /// Returns whether a write of this user may grow the data to `data_bytes`, given the limit `max`.
 pub(super) fn may_grow(account: &Account, data_bytes: u64, max: u64) -> bool {
     let shared = data_bytes.saturating_sub(unshared_bytes(max));
-    let own = (account.growth_bytes.get() + account.held(Resource::Requests) as u64).min(shared);
+    let own = (account.growth_bytes.get() + account.pending_bytes() as u64).min(shared);
     if account.is_limited() {
         is_within_share(own, shared, max - unshared_bytes(max))
     } else {

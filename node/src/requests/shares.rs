@@ -20,7 +20,7 @@ use strum::EnumCount;
 use crate::limits::{
     AUDIT_BYTES_MAX, CACHED_BYTES_MAX, CACHED_WRITES_MAX, FORWARDED_BYTES_MAX, FORWARDED_MAX,
     FORWARDED_WRITES_MAX, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX, RENEWALS_MAX, SCANS_MAX,
-    SHORT_REQUEST_LEN_MAX, WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX, quota,
+    WAITING_BYTES_MAX, WAITING_MAX, WATCHES_BYTES_MAX, WATCHES_MAX, quota,
 };
 use crate::work::WorkMeter;
 
@@ -41,8 +41,10 @@ const RECENT_US: u64 = 50_000;
 /// Something that a node has a limited amount of, and of which each user has a quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, EnumCount)]
 pub enum Resource {
-    /// Pending requests that need a leader.
+    /// Pending requests that need a leader, except for long writes.
     Requests,
+    /// Pending long writes.
+    LongWrites,
     /// Pending reads that need no leader. They must work while other requests wait for one.
     LocalReads,
     Watches,
@@ -78,7 +80,9 @@ impl Resource {
     fn limits(self) -> Limit {
         let of = |bytes_max, count_max| Limit { total: bytes_max, hold_min: bytes_max / count_max };
         match self {
-            Resource::Requests | Resource::LocalReads => of(WAITING_BYTES_MAX, WAITING_MAX),
+            Resource::Requests | Resource::LongWrites | Resource::LocalReads => {
+                of(WAITING_BYTES_MAX, WAITING_MAX)
+            }
             Resource::Watches => of(WATCHES_BYTES_MAX, WATCHES_MAX),
             Resource::CachedWrites => of(CACHED_BYTES_MAX, CACHED_WRITES_MAX),
             Resource::Forwarded => of(FORWARDED_BYTES_MAX, FORWARDED_MAX),
@@ -143,6 +147,11 @@ impl Account {
         self.held[resource as usize].get()
     }
 
+    /// Returns the memory of the user's pending requests that need a leader.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.held(Resource::Requests) + self.held(Resource::LongWrites)
+    }
+
     /// Returns the amount of a resource that all users together hold.
     pub fn held_by_all(&self, resource: Resource) -> usize {
         self.totals[resource as usize].get()
@@ -156,13 +165,6 @@ impl Account {
     /// Returns whether the user may take more of a resource.
     pub fn has_quota(&self, resource: Resource) -> bool {
         self.has_quota_of(resource, self.quota(resource))
-    }
-
-    /// Returns whether the user may add a pending request that takes `bytes` of a resource.
-    pub(crate) fn has_quota_for_request(&self, resource: Resource, bytes: usize) -> bool {
-        let quota = self.quota(resource);
-        let reserve = if bytes <= SHORT_REQUEST_LEN_MAX { 0 } else { quota / 4 };
-        self.has_quota_of(resource, quota - reserve)
     }
 
     /// Returns whether the user may take more of a resource of which there is `max` in all.
@@ -310,8 +312,7 @@ impl Shares {
                 pace.recent_work = (pace.recent_work >> halvings) + pace.turn_work;
                 pace.worked_us = now_us;
             }
-            let active_us =
-                if account.held(Resource::Requests) > 0 { RECENT_US } else { ACTIVE_US };
+            let active_us = if account.pending_bytes() > 0 { RECENT_US } else { ACTIVE_US };
             pace.is_active = now_us <= pace.worked_us + active_us;
             pace.is_active
         });
