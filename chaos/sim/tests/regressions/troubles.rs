@@ -44,6 +44,8 @@ const EVENTS: [(Event, u64); 6] = [
     (Event::Snapshot, 60),
 ];
 
+/// The time that a split vote adds to an election: the longest election timeout.
+const SPLIT_VOTE_MS: u64 = 600;
 const SLOW_SYNC_MS: u64 = 1_000;
 const THIN_LINK_BYTES_PER_MS: u64 = 250;
 /// The length of a large value, which is still in transit on a low-bandwidth link when the test's
@@ -102,8 +104,13 @@ impl Row {
         // The first follower is also the first that the others dial.
         let followers = Vec::from_iter((0..self.node_count).filter(|node| *node != leader));
         self.begin_trouble(&mut cluster, leader, followers[0]);
+        let term = |cluster: &Cluster| cluster.status(followers[1]).term.0;
+        let term_before = term(&cluster);
         let change = self.begin_event(&mut cluster, leader, &followers);
         let gap_ms = longest_gap_ms(&mut cluster, gap_ms_max + 2_000);
+        // Two followers may time out together. Whether they do depends on the seed.
+        let was_split = self.event == Event::LeaderPaused && term_before + 1 < term(&cluster);
+        let gap_ms_max = gap_ms_max + if was_split { SPLIT_VOTE_MS } else { 0 };
 
         let mut wrong = idle_costs(&mut cluster);
         if gap_ms_max < gap_ms {
