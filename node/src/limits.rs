@@ -105,11 +105,11 @@ pub const ENDED_CACHES_MAX: usize = 1_024;
 
 /// The memory for pending writes and reads. Keys may be 64 KiB each, so `WAITING_MAX` alone would
 /// allow 4 GiB. Stale reads have a separate limit of the same size, because they must work while
-/// other reads wait for a leader, and so have long writes.
+/// other reads wait for a leader. Long writes have a third one.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The length above which a pending write counts as long. A hundred of the longest would otherwise
-/// leave no memory for any other request.
+/// The length above which a pending write counts as long. Such writes have their own quota, because
+/// a few dozen of them would leave no memory for any other request.
 pub(crate) const SHORT_WRITE_LEN_MAX: usize = 16 << 10;
 
 /// The maximum bytes of writes that a leader has proposed and not applied, and of those that wait

@@ -63,7 +63,7 @@ pub(crate) enum ClusterCommand {
     },
     /// Print how far back the history of the keys reaches, or set its size and age.
     History {
-        /// The most memory that it may take on each node, from 4MiB to 1GiB; 0 keeps it out of
+        /// The memory that it may take on each node, from 4MiB to 1GiB; 0 keeps it out of
         /// snapshots. Small machines lower it further.
         #[arg(value_parser = parse_budget)]
         bytes: Option<u64>,

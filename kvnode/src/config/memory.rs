@@ -59,8 +59,9 @@ pub(crate) fn bounds(given: Option<u64>) -> Result<Limits, Failure> {
 pub(crate) struct Releaser {
     /// The largest size of the state since the last release.
     peak_bytes: u64,
-    /// The latest size of the state, and its size when this second began.
+    /// The latest size of the state.
     state_bytes: u64,
+    /// The size of the state when this second began.
     second_start_bytes: u64,
     /// The most memory that clients have held since the last release.
     clients_peak_bytes: u64,
